@@ -15,7 +15,7 @@ from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.transport.client_hello import PEEK_BYTES
 
 TlsContext = ssl.SSLContext | Callable[[bytes], ssl.SSLContext]
-"""A listener's TLS context, or a function that selects it by a connection's first bytes."""
+"""A listener's TLS context, or a function that selects the context from a client's first bytes."""
 
 PENDING_MAX = 4096
 """Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
@@ -23,7 +23,7 @@ PENDING_MAX = 4096
 _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
 _LOOP_ITERATIONS = 4
-"""A released handshake has answered its ClientHello after this many iterations."""
+"""The event loop iterations that a handshake needs from its start to answer the ClientHello."""
 _PAUSE_SECONDS_MAX = 0.01
 _SECONDS_PER_HANDSHAKE = 0.02
 _BATCH_MAX = 32
@@ -132,11 +132,12 @@ class Acceptor:
         await slot.wait()
 
     async def _release_handshakes(self) -> None:
-        """Release the queued handshakes in rounds.
+        """Start the queued handshakes in rounds.
 
-        The slower the event loop is between two rounds, the more handshakes the next round
-        releases. The handshakes' own time must not count, or expensive handshakes would make each
-        round larger than the previous round. The acceptors of a loop therefore take turns.
+        The slower the event loop is between two rounds, the more handshakes the next round starts.
+        The measurement must exclude the time spent on handshakes, or expensive handshakes would
+        make each round larger than the previous round. Acceptors that share an event loop take
+        turns, so that no acceptor measures the handshakes of another acceptor.
         """
         loop, batch_size = asyncio.get_running_loop(), 1
         turn = _turns.setdefault(loop, asyncio.Lock())

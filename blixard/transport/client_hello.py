@@ -1,9 +1,10 @@
 """Recognizes a web browser by the start of its TLS handshake. Does no I/O.
 
 A server that asks for a client certificate makes a browser show a certificate dialog to every user
-who has any certificate. Python cannot name the acceptable CA in that request, which would avoid
-the dialog. The HTTPS listener therefore does not ask browsers, and must decide before the
-handshake begins. A wrong guess grants nothing: it only decides whether a certificate is requested.
+who has any certificate. Naming the acceptable CA in the certificate request would avoid the dialog,
+but Python cannot do that. The HTTPS listener therefore requests no certificate from browsers, and
+must recognize them before the handshake begins. A wrong guess grants no access, because the guess
+only decides whether a certificate is requested.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ PEEK_BYTES = 4096
 _HANDSHAKE_RECORD, _CLIENT_HELLO = b"\x16", b"\x01"
 _SESSION_ID_OFFSET = 5 + 4 + 2 + 32  # record header, message header, version, random (RFC 8446)
 _GREASE = frozenset(0x0A0A + 0x1010 * step for step in range(16))
-"""The reserved cipher suites (RFC 8701) that Chromium and Safari offer, unlike TLS libraries."""
+"""The reserved cipher suites (RFC 8701). Chromium and Safari offer them; TLS libraries do not."""
 _DELEGATED_CREDENTIAL = 34
 """An extension (RFC 9345) that only Firefox sends."""
 
@@ -23,8 +24,8 @@ _DELEGATED_CREDENTIAL = 34
 def is_from_browser(data: bytes) -> bool:
     """Return whether a connection's first bytes are a browser's ClientHello.
 
-    The message may be incomplete. Both marks come before its large key share, so they are in the
-    first packet.
+    The message may be incomplete. The cipher suites and the extension that identify a browser come
+    before the large key share, so they arrive in the first packet.
     """
     if data[:1] != _HANDSHAKE_RECORD or data[5:6] != _CLIENT_HELLO:
         return False

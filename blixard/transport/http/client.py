@@ -126,7 +126,8 @@ class HttpClient:
         )
         async with aclosing(source) as items:
             while True:
-                # Time each wait separately: a timeout across the yield would cancel the consumer.
+                # Time each wait separately, because a timeout across the yield would cancel the
+                # consumer.
                 async with _enforce_deadline(method, deadline):
                     item = await anext(items, None)
                 if item is None:
@@ -282,7 +283,7 @@ class HttpClient:
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
-                # No total timeout: each call has its own deadline.
+                # There is no total timeout, because each call has its own deadline.
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_SECONDS),
                 read_bufsize=_READ_BUFFER_BYTES,
                 trust_env=False,

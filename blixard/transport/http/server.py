@@ -108,7 +108,7 @@ class _Server(web.Server):
             "keepalive_timeout": limits.idle_seconds,
             "lingering_time": limits.linger_seconds,
             "read_bufsize": _READ_BUFFER_BYTES,
-            # A compressed body could grow beyond every limit.
+            # Do not decompress request bodies, because the result could exceed every size limit.
             "auto_decompress": False,
             "access_log": None,
         }

@@ -1,6 +1,7 @@
-"""Serves the paths under ``/session/``, with which a browser signs in to the web UI and out of it.
+"""Serves the paths under ``/session/``, with which a user signs in to the web UI and signs out.
 
-No cookie is involved, so another site cannot make a browser use its session.
+The session token is not stored in a cookie, so the browser never sends the token automatically.
+Another site therefore cannot make requests with the user's session (cross-site request forgery).
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class SignOutReply(Value, frozen=True):
 
 
 class Endpoint(NamedTuple):
-    """The description of a path. A path without a `request` takes GET, and the others POST."""
+    """The description of a URL path. The HTTP method is GET if `request` is None, or else POST."""
 
     operation_id: str
     summary: str
@@ -109,7 +110,8 @@ class SignInPaths:
     ) -> web.Response:
         """Return the response to a request for one of the paths.
 
-        :param authenticate: returns the caller. Only signing out has one.
+        :param authenticate: returns the authenticated caller. Called only for a sign-out, because
+            the other requests are made before the user has signed in.
         """
         request_type = ENDPOINTS[request.path].request
         verb = "GET" if request_type is None else "POST"

@@ -28,8 +28,8 @@ TICKET_METHODS = (
 )
 """The methods that are served as a WebSocket.
 
-The two server streams are included because a page keeps them open, and a browser opens only six
-HTTP/1.1 connections to a host.
+The two server streams are included because the web UI keeps them open. A browser opens only six
+HTTP/1.1 connections to a host, and WebSockets do not count toward that limit.
 """
 
 

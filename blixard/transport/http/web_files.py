@@ -39,8 +39,8 @@ _SEGMENT = r"[A-Za-z0-9@_-][A-Za-z0-9._-]{0,99}"
 _FILE_PATH = re.compile(rf"{_SEGMENT}(/{_SEGMENT}){{0,9}}")
 _IMPORT_MAP = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
 
-# There is no Strict-Transport-Security header. It would apply to all ports of the host, and would
-# keep a user from accepting the certificate of the cluster's own CA.
+# There is no Strict-Transport-Security header. That header would apply to all ports of the host,
+# and would keep a user from accepting the certificate of the cluster's own CA.
 _SECURITY_HEADERS = {
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
@@ -62,7 +62,7 @@ class _File:
 
 
 class WebFiles:
-    """Serves `ROOT`. Each file is read and compressed once, and again when it changes."""
+    """Serves the files in `ROOT`. Each file is read, compressed and cached until it changes."""
 
     def __init__(self) -> None:
         self._cache: dict[str, _File] = {}
@@ -108,14 +108,18 @@ class WebFiles:
 
 
 def content_security_policy(name: str, body: bytes) -> str:
-    """Return the policy for a file. The only inline script that may run is its import map."""
+    """Return a file's Content Security Policy.
+
+    The only inline script that may run is the file's import map.
+    """
     import_map = _IMPORT_MAP.search(body) if name.endswith(".html") else None
     scripts = "'self'"
     if import_map is not None:
         # An HTML parser normalises line ends before the browser computes the hash.
         digest = hashlib.sha256(import_map[1].replace(b"\r\n", b"\n")).digest()
         scripts += f" 'sha256-{base64.b64encode(digest).decode()}'"
-    # xterm.js creates style elements and does not support a nonce.
+    # The console page allows inline styles, because xterm.js creates style elements and does not
+    # support a nonce.
     styles = "'self' 'unsafe-inline'" if name == _CONSOLE else "'self'"
     directives = (
         "default-src 'self'",
@@ -126,7 +130,8 @@ def content_security_policy(name: str, body: bytes) -> str:
         "base-uri 'none'",
         "form-action 'self'",
         "frame-ancestors 'self'",
-        # These two make the browser refuse innerHTML and every other way to turn text into markup.
+        # The next two directives make the browser refuse innerHTML and every other way to turn text
+        # into markup.
         "require-trusted-types-for 'script'",
         "trusted-types 'none'",
     )
@@ -144,7 +149,7 @@ def _load(path: Path, name: str, version: tuple[int, int]) -> _File:
         **_SECURITY_HEADERS,
         "Content-Security-Policy": content_security_policy(name, body),
         "Content-Type": _content_type(path) or _TEXT,
-        # Weak, because the compressed and the uncompressed form share it.
+        # The ETag is weak, because the compressed and the uncompressed response have the same ETag.
         "ETag": f'W/"{hashlib.sha256(body).hexdigest()[:32]}"',
         # File names contain no version, so a browser must revalidate to notice an upgrade.
         "Cache-Control": "no-cache",

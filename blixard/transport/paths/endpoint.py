@@ -1,4 +1,4 @@
-"""Presents the paths to all peers as one datagram socket for a QUIC engine."""
+"""Presents the direct and relayed paths to all peers as one datagram socket for a QUIC engine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from blixard.transport.quic.engine.udp import Address
 
 STRANGERS_MAX = 64
 NEW_STRANGERS_PER_SECOND = 100
-"""Limits the key agreements that unknown senders can cause, on each kind of path."""
+"""The rate limit for unknown senders, because each new sender costs a key agreement.
+
+Direct and relayed packets are counted separately.
+"""
 _OBSERVED_MAX = 4
 
 
@@ -81,7 +84,7 @@ class PathEndpoint:
         return _VirtualSocket(self._by_host)
 
     def set_contacts(self, contacts: Mapping[str, Contact]) -> None:
-        """Keep paths to exactly these peers, by peer ID, and connect to the relays."""
+        """Maintain paths to exactly these peers (keyed by peer ID), and connect to the relays."""
         self.relays.connect({url for contact in contacts.values() for url in contact.relays})
         for peer in tuple(self.peers.values()):
             if not peer.is_stranger and peer.id not in contacts:
@@ -129,7 +132,7 @@ class PathEndpoint:
         return self._own_addresses
 
     def record_observed(self, observer: str, address: str) -> None:
-        """Record the address from which a peer or a relay receives this node's packets."""
+        """Record this node's source address as a peer or a relay sees that address."""
         self._observed.pop(observer, None)
         self._observed[observer] = address
         self._update_own_addresses()
@@ -140,7 +143,8 @@ class PathEndpoint:
         self._receive(data, Route(PathKind.DIRECT, address))
 
     def _on_relayed(self, url: str, sender: str, data: list[bytes]) -> None:
-        # The sender's ID is ignored, because each packet names its sender and is authenticated.
+        # The sender ID that the relay reports is ignored, because each packet names its sender and
+        # is authenticated.
         was_open = self._is_burst_open
         self._receive(data, Route(PathKind.RELAY, url))
         if self._is_burst_open and not was_open:
@@ -180,7 +184,8 @@ class PathEndpoint:
                 peer.on_probe(message, route)
             case Answer():
                 peer.on_answer(message, route)
-            # Over UDP, the large reply could be directed at a forged source address.
+            # Reply only through a relay. Over UDP, an attacker could forge the source address and
+            # direct the large reply at another host.
             case CaRequest() if self._ca_certificate and route.kind is PathKind.RELAY:
                 peer.send_control(CaReply(self._ca_certificate), route)
             case CaReply() if not peer.is_stranger and not self.ca_replies.full():
@@ -193,7 +198,10 @@ class PathEndpoint:
     # The table of peers.
 
     def _shared_relays(self, contact: Contact) -> Iterable[str]:
-        """Return the relays on which the peer may be found. A peer with a relay may use ours."""
+        """Return the relays on which the peer may be found.
+
+        A peer that has a relay of its own may also connect to this node's relays.
+        """
         urls = (*contact.relays, *self.relays.access.urls) if contact.relays else ()
         return (url for url in dict.fromkeys(urls) if url in self.relays.clients)
 
@@ -204,7 +212,11 @@ class PathEndpoint:
         return self._new_strangers[kind] <= NEW_STRANGERS_PER_SECOND
 
     def _new_peer(self, peer_id: str) -> Peer | None:
-        """Return a peer for an unknown ID, or None if the ID is invalid or its tag is in use."""
+        """Create a `Peer` for an unknown peer ID.
+
+        Return None if the ID is invalid, or if another peer's ID starts with the same bytes. Data
+        packets identify their sender by those first bytes only.
+        """
         if (
             peer_id == self.peer_id
             or packets.data_header(bytes.fromhex(peer_id)) in self._by_header
@@ -239,7 +251,8 @@ class PathEndpoint:
         self._observed.pop(peer.id, None)
 
     def _update_own_addresses(self) -> None:
-        # A symmetric NAT shows each observer another port, so only the newest few are announced.
+        # Behind a symmetric NAT, each peer and relay sees a different source port. Announce only
+        # the newest few of these addresses.
         observed = tuple(dict.fromkeys(reversed(self._observed.values())))[:_OBSERVED_MAX]
         addresses = tuple(dict.fromkeys((*observed, *self._local)))[: packets.ADDRESSES_MAX]
         if set(addresses) != set(self._own_addresses):

@@ -1,4 +1,4 @@
-"""A QUIC engine whose datagrams use the path layer."""
+"""A QUIC engine that sends each datagram directly or through a relay, using a `PathEndpoint`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from blixard.transport.quic.engine import QuicEngine, Settings
 from blixard.transport.quic.ports import Connection, PeerAddress
 
 _SETTINGS = Settings(datagram_bytes=1452)
-"""A relay accepts larger datagrams, but they would be lost after a switch to a direct path."""
+"""The datagram size is limited to what fits on a direct path.
+
+A relay accepts larger datagrams, but they would be lost after a switch to a direct path.
+"""
 
 
 def virtual_address(peer_id: str) -> PeerAddress:
@@ -21,7 +24,10 @@ def virtual_address(peer_id: str) -> PeerAddress:
 
 
 class PathEngine(QuicEngine):
-    """Connects to virtual addresses. Call `serve` with the endpoint's `open_socket` first."""
+    """Connects to peers at their `virtual_address`.
+
+    Call `serve` with `PathEndpoint.open_socket` before connecting.
+    """
 
     def __init__(
         self,
@@ -33,7 +39,7 @@ class PathEngine(QuicEngine):
         self._paths = paths
 
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
-        """Connect to a peer. Without a path, this fails sooner than a handshake would."""
+        """Connect to a peer. If no path works, fail without waiting for the handshake timeout."""
         peer = self._paths.peer_at(address.host)
         # Without an open port, the base class would create a real socket for the virtual address.
         if peer is None or not await peer.wait_for_path() or not self._ports:

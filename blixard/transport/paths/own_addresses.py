@@ -14,7 +14,10 @@ from blixard.transport.relay.discovery.client import AddressDiscovery
 
 INTERFACE_SECONDS = 10.0
 DISCOVERY_SECONDS = 25.0
-"""The interval between queries to a relay, which is short enough to keep the NAT's mapping."""
+"""The interval between address queries to a relay.
+
+The interval is short so that the NAT keeps the port's mapping.
+"""
 
 _log = structlog.get_logger(__name__)
 

@@ -1,13 +1,14 @@
-"""The wire format of the path layer, which is the same over UDP and through a relay.
+"""Defines the packets that peers exchange. The format is the same over UDP and through a relay.
 
 | first byte | content |
 |---|---|
 | 1 | the first 8 bytes of the sender's peer ID, and a QUIC datagram |
 | 2 | the sender's peer ID (32 bytes), and a control message in a NaCl box |
 
-The first byte of a QUIC packet is at least 64, so both kinds of traffic can share a UDP port. QUIC
-authenticates its own datagrams. Control messages are MessagePack, encrypted and authenticated with
-the two peer keys, so a relay can neither read the addresses in them nor forge an answer.
+The first byte of a QUIC packet is at least 64, so these packets and plain QUIC packets can share a
+UDP port. QUIC authenticates its own datagrams. Control messages are MessagePack, encrypted and
+authenticated with the two peer keys, so a relay can neither read the addresses in a control message
+nor forge an answer.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ ADDRESSES_MAX = 10
 
 
 class Probe(msgspec.Struct, frozen=True, tag=1):
-    """Asks for an `Answer` on the same path. `addresses` may lead directly to the sender."""
+    """Asks for an `Answer` on the same path.
+
+    `addresses` are the sender's candidates for a direct path.
+    """
 
     nonce: bytes
     addresses: tuple[str, ...] = ()
@@ -48,7 +52,10 @@ class CaRequest(msgspec.Struct, frozen=True, tag=3):
 
 
 class CaReply(msgspec.Struct, frozen=True, tag=4):
-    """The CA certificate (DER). The joining host checks it against the pin in its token."""
+    """The CA certificate (DER).
+
+    The joining host compares the certificate's hash with the hash in the enrolment token.
+    """
 
     certificate: bytes
 
@@ -78,8 +85,8 @@ class ControlCodec:
 
     def encode(self, message: Control) -> bytes:
         """Return the packet for a message."""
-        # Both directions use the same box key. The sender's tag keeps a packet that is reflected to
-        # its sender from being accepted.
+        # Both directions use the same box key. The content includes the start of the sender's peer
+        # ID, so that a node rejects its own packet if an attacker sends the packet back.
         content = _encoder.encode((self._own_id[:TAG_BYTES], message))
         return bytes((CONTROL,)) + self._own_id + self._box.encrypt(content)
 

@@ -35,7 +35,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Carriers(Protocol):
-    """What a peer needs from its endpoint."""
+    """The interface that a `Peer` needs from `blixard.transport.paths.endpoint.PathEndpoint`."""
 
     metrics: PathMetrics
 
@@ -48,20 +48,24 @@ class Carriers(Protocol):
         ...
 
     def record_observed(self, observer: str, address: str) -> None:
-        """Record the address from which `observer` receives this node's packets."""
+        """Record this node's source address as `observer` (a peer or a relay) sees that address."""
         ...
 
 
 def virtual_host(peer_id: str) -> str:
-    """Return the IPv6 address by which QUIC knows a peer. No packet is ever sent to it."""
+    """Return the virtual IPv6 address by which QUIC knows a peer.
+
+    This address never appears on the network.
+    """
     return str(ipaddress.IPv6Address(b"\xfd" + bytes.fromhex(peer_id)[:15]))
 
 
 class Peer:
-    """One remote peer ID.
+    """The direct and relayed paths to one peer.
 
-    Until `configure` is called, the peer is a stranger, such as a joining host. A stranger is
-    answered on the route of its last probe, and causes no other traffic.
+    Until `configure` is called, the peer is a *stranger*: an unknown sender, such as a joining
+    host. This node replies to a stranger on the route on which the stranger's last probe arrived,
+    and sends the stranger nothing else.
 
     :raises ValueError: if `peer_id` is not a valid public key.
     """
@@ -83,7 +87,8 @@ class Peer:
         self._pending: dict[bytes, tuple[Route, float]] = {}
         self._announced: tuple[str, ...] = ()
         self._announced_at = self._sent_at = -math.inf
-        # Sending these datagrams once a path works spares QUIC its retransmission backoff.
+        # Datagrams are held here while no path works. They are sent as soon as a path works, so
+        # that QUIC need not wait for its retransmission backoff.
         self._held: deque[bytes] = deque(maxlen=_HELD_DATAGRAMS_MAX)
         self._timer: asyncio.TimerHandle | None = None
         self._is_idle = False
@@ -113,7 +118,10 @@ class Peer:
             self._timer.cancel()
 
     async def wait_for_path(self) -> bool:
-        """Return whether a path works. Waits only during the first seconds without a path."""
+        """Wait for a working path, and return whether a path works.
+
+        The wait ends at most `_SEARCH_SECONDS` after the search for a path began.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout_at(self._searching_since + _SEARCH_SECONDS):
                 await self._has_path.wait()
@@ -146,7 +154,7 @@ class Peer:
         self._carriers.metrics.count_bytes(kind.value, direction, size)
 
     def on_probe(self, probe: Probe, route: Route) -> None:
-        """Answer a probe, and try the routes that it reveals."""
+        """Answer a probe. Try the probe's route and the addresses that the probe announces."""
         observed = route.address if route.kind is PathKind.DIRECT else ""
         self.send_control(Answer(probe.nonce, observed), route)
         if self.is_stranger:
@@ -166,7 +174,8 @@ class Peer:
     def on_answer(self, answer: Answer, route: Route) -> None:
         """Record that a route works."""
         probed, sent_at = self._pending.pop(answer.nonce, (None, 0.0))
-        # An answer from another address shows nothing about the way back from the probed address.
+        # Ignore an answer that arrives on a different route, because that answer does not prove
+        # that the probed route works in both directions.
         if probed != route:
             return
         self._update(
@@ -185,7 +194,7 @@ class Peer:
             self._tick()
 
     def announce_addresses(self) -> None:
-        """Tell the peer this node's new addresses now, so that both sides punch together."""
+        """Send this node's addresses to the peer now, so that both start hole punching together."""
         if self._state.working is not None:
             self._probe(self._state.working)
 
@@ -209,7 +218,7 @@ class Peer:
         now = self._loop.time()
         is_busy = now - self._sent_at < _BUSY_SECONDS
         state, due = selection.advance(self._state, now, is_busy=is_busy)
-        self._is_idle = False  # `_update` may send, which must not start another tick
+        self._is_idle = False  # `_update` may call `send`, which must not start another tick
         self._update(state)
         for route in due:
             self._probe(route)
@@ -239,7 +248,7 @@ class Peer:
         self._has_path.set()
         _log.info("selected a path to a node", to=self.name, path=route.kind, via=route.address)
         if before is None:
-            self.announce_addresses()  # they may have changed since the probe was sent
+            self.announce_addresses()  # this node's addresses may have changed since the last probe
         if held := tuple(self._held):
             self._held.clear()
             self.send(held)

@@ -1,4 +1,4 @@
-"""Keeps this node connected to its own relays and, if permitted, to those of its peers."""
+"""Keeps this node connected to its own relays and, if permitted, to its peers' relays."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def _read_file(path: str, key: str) -> str:
 class RelayPool:
     """One client per relay. Connecting never blocks the caller.
 
-    :param on_packets: called with the relay's URL, the sender's peer ID and its packets.
+    :param on_packets: called with the relay's URL, the sender's peer ID and the packets.
     :param on_state: called with a relay's URL and whether the client is now connected.
     """
 
@@ -94,7 +94,10 @@ class RelayPool:
         return not self._connected.isdisjoint(self.access.urls)
 
     def connect(self, peer_relays: Collection[str]) -> None:
-        """Connect to the own relays and the permitted `peer_relays`, and leave all others."""
+        """Connect to this node's relays and the permitted `peer_relays`.
+
+        Disconnect from all other relays.
+        """
         others = sorted(set(filter(self.access.permits, peer_relays)) - set(self.access.urls))
         self._peer_relays = peer_relays
         urls = () if self._is_paused else (*self.access.urls, *others[:PEER_RELAYS_MAX])
@@ -105,7 +108,7 @@ class RelayPool:
                 self.clients[url] = RelayClient(
                     url,
                     self._key,
-                    # The token is a secret of this node's own relays.
+                    # The token is secret, so send it only to this node's own relays.
                     token=self.access.token if url in self.access.urls else "",
                     ca_pem=self.access.ca_pem,
                     on_datagrams=partial(self._on_packets, url),
@@ -140,7 +143,7 @@ class RelayPool:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[None]:
-        """Leave all relays for the duration of the block."""
+        """Disconnect from all relays for the duration of the block."""
         self._is_paused = True
         try:
             await self.disconnect()
@@ -150,14 +153,14 @@ class RelayPool:
             self.connect(self._peer_relays)
 
     async def disconnect(self) -> None:
-        """Leave all relays."""
+        """Disconnect from all relays."""
         for url in tuple(self.clients):
             self._disconnect(url)
         await asyncio.gather(*self._closing)
 
     def _disconnect(self, url: str) -> None:
         self._record_state(url, RelayState())
-        # `close` raises nothing: the client reports its own failures.
+        # `close` raises nothing, because the client reports its own failures.
         task = spawn(self.clients.pop(url).close(), name="leave a relay", on_failure=lambda _: None)
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)

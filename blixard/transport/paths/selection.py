@@ -1,8 +1,10 @@
-"""Decides which paths to one peer are probed, and which carry data. Times are seconds on one clock.
+"""Decides which paths to one peer are probed, and which paths carry data.
 
 Direct and relayed paths are treated alike: a path works if the peer answers probes on it. The
-probes also punch holes. Both peers probe each other's addresses more often than a NAT forgets a
-mapping, so the two sides need no further coordination.
+probes also perform NAT hole punching. Both peers probe each other's addresses at an interval that
+is shorter than the lifetime of a NAT mapping, so the two sides need no further coordination.
+
+All times are seconds on the same clock.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from blixard.model.transport import PathKind
 BUSY_PROBE_SECONDS = 0.2
 """The probe interval of a path that carries data while another path could take over."""
 RETRY_PROBE_SECONDS = 0.4
-"""The probe interval after an unanswered probe, and for a path that has to prove its stability."""
+"""The probe interval after an unanswered probe, and while a path is held back (see `_is_held`)."""
 KEEPALIVE_SECONDS = 5.0
 """The longest probe interval. NATs keep a UDP mapping for 30 s or more."""
 FAST_RETRIES = 10
@@ -35,10 +37,13 @@ FAILED_PROBES = 4
 Counting the probes keeps a stall of this process from being mistaken for a failed path.
 """
 HOLD_SECONDS_MAX = 60.0
-"""The longest time for which a direct path must work after repeated failures before it is used."""
+"""The upper limit for how long a direct path must work before it is trusted after failures."""
 
 LEARNED_SECONDS = 600.0
-"""How long a learned route is kept after the peer last announced it or answered on it."""
+"""How long a route that was learned from the peer is kept.
+
+The time counts from the peer's last announcement of the route or last answer on the route.
+"""
 LEARNED_MAX = 16
 
 
@@ -82,7 +87,7 @@ class Selection:
 
 
 def with_configured(state: Selection, routes: Collection[Route], now: float) -> Selection:
-    """Return the state in which exactly `routes` never expire."""
+    """Return the state with `routes` as the only configured routes, which never expire."""
     paths = {
         route: replace(path, expires_at=min(path.expires_at, now + LEARNED_SECONDS))
         for route, path in state.paths.items()
@@ -93,7 +98,10 @@ def with_configured(state: Selection, routes: Collection[Route], now: float) -> 
 
 
 def with_learned(state: Selection, routes: Iterable[Route], now: float) -> Selection:
-    """Add routes that the peer has announced or used. At the limit, unused old routes go first."""
+    """Add routes that the peer has announced or used.
+
+    Beyond `LEARNED_MAX` routes, the oldest routes that do not work are dropped first.
+    """
     paths = dict(state.paths)
     for route in routes:
         path = paths.get(route, Path(expires_at=0))
@@ -111,7 +119,8 @@ def with_probe_due(state: Selection, route: Route) -> Selection:
     """Make a failed route due for a probe, because there is a sign that the route works again."""
     path = state.paths.get(route)
     if path is None or path.working_since is not None or path.unanswered == 1:
-        # With one probe just sent, two peers would otherwise trigger each other without a pause.
+        # If exactly one probe is unanswered, that probe has just been sent. Probing again at once
+        # would let two peers trigger each other's probes endlessly.
         return state
     return _with_path(state, route, Path(expires_at=path.expires_at))
 
@@ -182,7 +191,10 @@ def data_routes(state: Selection, now: float) -> tuple[Route, ...]:
 
 
 def is_settled(state: Selection) -> bool:
-    """Return whether no path awaits an answer or a quick retry, so `advance` can run rarely."""
+    """Return whether no path awaits an answer or a quick retry.
+
+    If so, `advance` can be called less often.
+    """
     return all(
         path.unanswered >= FAST_RETRIES if path.working_since is None else not path.unanswered
         for path in state.paths.values()
@@ -195,7 +207,7 @@ def _select(state: Selection, now: float) -> Selection:
     def rank(route: Route) -> tuple[int, float]:
         tier = 1 if route.kind is PathKind.RELAY else 2 if _is_held(state, route, now) else 0
         round_trip = state.paths[route].round_trip
-        # The selected path is replaced only by a much faster one, so that jitter causes no switch.
+        # Only a much faster path replaces the selected path, so that jitter causes no switch.
         return tier, round_trip / 2 - 0.005 if route == state.selected else round_trip
 
     best = min(_working_routes(state), key=rank, default=state.selected)
@@ -203,7 +215,10 @@ def _select(state: Selection, now: float) -> Selection:
 
 
 def _is_held(state: Selection, route: Route, now: float) -> bool:
-    """Return whether a direct path has not worked long enough since direct paths last failed."""
+    """Return whether a working direct path is held back because direct paths failed recently.
+
+    The path must first keep working for some time. That time doubles with each failure.
+    """
     since = state.paths[route].working_since
     if route.kind is PathKind.RELAY or since is None or not state.direct_failures:
         return False

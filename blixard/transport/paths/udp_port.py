@@ -1,4 +1,8 @@
-"""Shares a node's UDP port between its QUIC listener and the path layer."""
+"""Shares a node's UDP port between plain QUIC and the packets for NAT traversal.
+
+The packets for NAT traversal ("path packets") are defined in `blixard.transport.paths.packets`.
+They carry probes and wrapped QUIC datagrams between nodes that can also use a relay.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +25,10 @@ _GUEST_BRIDGES = ("virbr", "docker", "blixard")
 
 
 class SharedUdpPort:
-    """One bound socket. Path packets go to `on_packets`, and QUIC datagrams to the listener.
+    """One bound socket. Path packets go to `on_packets`, and QUIC datagrams go to the listener.
 
-    The path layer uses the listener's port so that one firewall rule covers both, and so that a
-    member's registered address is also a direct path to that member.
+    Path packets use the QUIC listener's port, so that one firewall rule covers both kinds of
+    traffic. A node can then also send path packets to the address in another node's member record.
     """
 
     def __init__(self, sock: socket.socket) -> None:
@@ -32,7 +36,11 @@ class SharedUdpPort:
         """Called with path packets and their source ``IP:PORT``."""
         self.on_packets_end: Callable[[], None] = lambda: None
         self.claims: list[Callable[[bytes, Address], bool]] = []
-        """Functions that take QUIC datagrams away from the listener by returning True."""
+        """Filters that see each QUIC datagram before the listener does.
+
+        A filter returns True if it has handled the datagram, and the listener then does not receive
+        that datagram. Address discovery receives a relay's replies this way.
+        """
         self._listener: Receiver | None = None
         self._socket = UdpSocket(
             sock,
@@ -64,7 +72,7 @@ class SharedUdpPort:
         return _ListenerSocket(self._socket, self._detach_listener)
 
     def send(self, packets: Sequence[bytes], address: str) -> None:
-        """Send packets to ``IP:PORT``. They are dropped if the socket's family does not fit."""
+        """Send packets to ``IP:PORT``. An IPv4 socket drops packets for an IPv6 address."""
         if target := socket_address(address, self.family):
             self._socket.send([(packet, target) for packet in packets])
 
@@ -132,7 +140,7 @@ def format_address(address: Address) -> str:
 
 
 def is_unicast(address: str) -> bool:
-    """Return whether the text is the ``IP:PORT`` of one host that is not link-local."""
+    """Return whether the text is an ``IP:PORT`` whose IP address is unicast and not link-local."""
     host, _, port = address.rpartition(":")
     try:
         ip, number = ipaddress.ip_address(host.strip("[]")), int(port)
@@ -144,7 +152,10 @@ def is_unicast(address: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def socket_address(address: str, family: int) -> Address | None:
-    """Return ``IP:PORT`` as an address of the given family, or None if it has none."""
+    """Convert ``IP:PORT`` to an address for a socket of the given family.
+
+    Return None if the IP address is IPv6 and the family is IPv4.
+    """
     host, _, port = address.rpartition(":")
     if host.startswith("["):
         return (host.strip("[]"), int(port)) if family == socket.AF_INET6 else None

@@ -25,7 +25,8 @@ class QuicPeers:
 
     :param address: this node's advertised ``HOST:PORT``, sent when a peer stream opens.
     :param find_address: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
-    :param engine: the engine to use instead of one with a UDP socket of its own.
+    :param engine: the QUIC engine to use. By default, a new engine with its own UDP socket is
+        created.
     :param describe: returns a node's name for error messages, or '' to show its address.
     """
 

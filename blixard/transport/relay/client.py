@@ -30,8 +30,8 @@ class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The timing and the queue size of a client.
 
     - ``silent_pings``: the relay counts as frozen after this many ping intervals without any frame.
-    - ``retry_seconds``: the first delay before reconnecting. It doubles up to
-      ``retry_seconds_max``.
+    - ``retry_seconds``: the first delay before reconnecting. The delay doubles up to
+    ``retry_seconds_max``.
     """
 
     connect_seconds: float = 10.0
@@ -55,7 +55,7 @@ class RelayState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClientCounters(msgspec.Struct):
-    """Totals since the client was created. The bytes are those of datagram frames."""
+    """Totals since the client was created. The byte counts include only datagram frames."""
 
     sent_bytes: int = 0
     received_bytes: int = 0
@@ -73,14 +73,14 @@ class _RestartingError(ConnectionError):
 
 
 class RelayClient:
-    """A client of one relay, which reconnects until it is closed.
+    """A client of one relay. The client reconnects automatically until `close` is called.
 
     Delivery is unreliable, as with UDP. The callbacks run on the event loop, and must not block.
 
     :param url: ``https://HOST[:PORT]``.
     :param ca_pem: CA certificates to trust in addition to the system's.
-    :param on_datagrams: called with the sender's peer ID and one or more of its datagrams. The
-        relay vouches for that ID, so the receiver must still authenticate the sender.
+    :param on_datagrams: called with the sender's peer ID and one or more datagrams. Only the relay
+        vouches for that ID, so the receiver must still authenticate the sender.
     :param on_peer_gone: called when a peer that has sent datagrams leaves the relay.
     :param on_state: called when `state` has changed.
     :raises BlixardError: INVALID_ARGUMENT if the URL is malformed.
@@ -134,8 +134,9 @@ class RelayClient:
     def send_batch(self, peer_id: str, datagrams: Sequence[bytes]) -> None:
         """Queue datagrams of 1 to `frames.DATAGRAM_BYTES_MAX` bytes each. Never blocks.
 
-        Datagrams of equal size share a frame, which is much cheaper than a frame for each. Queued
-        datagrams are dropped if the queue overflows, or if the connection or an attempt fails.
+        Datagrams of equal size share a frame, which is much cheaper than one frame per datagram.
+        Queued datagrams are dropped if the queue overflows, if the connection breaks, or if an
+        attempt to connect fails.
         """
         for frame in frames.pack_datagrams(peer_id, datagrams):
             self.counters.sent_bytes += len(frame)

@@ -62,7 +62,8 @@ async def connect(
     ) -> aiohttp.ClientResponse:
         response = await send(request)
         cleanup.callback(response.close)
-        # Refusing here also keeps a redirect from leading to a host that no setting names.
+        # Raising here also stops aiohttp from following an HTTP redirect, which could lead to a
+        # host that is not a configured relay.
         if response.status != 101:
             raise RelayRefusedError(f"the server answered with HTTP status {response.status}")
         if response.connection is not None and (transport := response.connection.transport):
@@ -101,10 +102,11 @@ async def _authenticate(websocket: aiohttp.ClientWebSocketResponse, key: PeerKey
 
 
 class _Resolver(AbstractResolver):
-    """Resolves names in a thread that nothing waits for.
+    """Resolves each host name in a dedicated thread, which is abandoned if the caller is cancelled.
 
-    aiohttp's resolver uses the event loop's thread pool. A name server that does not answer would
-    occupy that pool and delay the exit of the process.
+    aiohttp's default resolver uses the event loop's thread pool. If a name server does not answer,
+    the lookups would occupy that pool. They would also delay the exit of the process, which waits
+    for the pool's threads.
     """
 
     async def resolve(

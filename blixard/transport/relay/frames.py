@@ -29,7 +29,8 @@ PING_BYTES = 8
 _ID_END = 1 + 32
 _DATAGRAM_HEADER_BYTES = _ID_END + 1
 _BATCH_HEADER_BYTES = _DATAGRAM_HEADER_BYTES + 2
-# iroh counts the type byte when it sends a frame, so an iroh relay cannot forward a longer one.
+# iroh includes the type byte in its size limit when it sends a frame, so an iroh relay cannot
+# forward a longer datagram.
 DATAGRAM_BYTES_MAX = BODY_BYTES_MAX - _BATCH_HEADER_BYTES
 _NO_ECN = b"\0"
 _SIGNATURE_BYTES = 64
@@ -163,7 +164,10 @@ def unpack_datagrams(frame: bytes) -> list[bytes]:
 
 
 def peer_of(frame: bytes) -> str:
-    """Return the destination of a datagram frame to the relay, or the source of one from it.
+    """Return the peer ID in a datagram frame.
+
+    In a frame to the relay, the ID is the destination. In a frame from the relay, the ID is the
+    source.
 
     :raises FrameError: if the frame contains no datagram.
     """
@@ -184,7 +188,7 @@ def pong_for(ping: bytes) -> bytes:
 
 
 def status(protocol: str, value: Status) -> bytes:
-    """Return a status report in the form that the protocol version has for it."""
+    """Return the frame that reports a status in the given protocol version."""
     if protocol == PROTOCOL_V1:
         return encode(FrameType.HEALTH, STATUS_TEXTS[value].encode())
     return encode(FrameType.STATUS, bytes((value,)))
@@ -205,7 +209,7 @@ def restarting(reconnect_in: float, try_for: float) -> bytes:
 
 
 def restart_times(frame: bytes) -> tuple[float, float]:
-    """Return the arguments of `restarting`. Raises as `body_of` does."""
+    """Decode a RESTARTING frame into the arguments of `restarting`. Raises as `body_of` does."""
     reconnect_in, try_for = _RESTARTING.unpack(
         body_of(frame, FrameType.RESTARTING, _RESTARTING.size)
     )
@@ -213,7 +217,8 @@ def restart_times(frame: bytes) -> tuple[float, float]:
 
 
 def _signed_message(challenge: bytes) -> bytes:
-    # The client signs a derived value, so that a relay cannot choose the text that is signed.
+    # The client signs a value that is derived from the challenge, so that a relay cannot choose the
+    # text that is signed.
     return blake3.blake3(challenge, derive_key_context=_SIGNATURE_CONTEXT).digest()
 
 

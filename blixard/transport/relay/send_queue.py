@@ -14,7 +14,7 @@ class SendQueue:
 
     Control frames are sent first. Datagram frames are sent round-robin by peer, and a full queue
     drops the oldest frames of the peer with the most queued bytes. A bulk transfer with one peer
-    therefore neither delays nor displaces the heartbeats of another.
+    therefore neither delays nor displaces the heartbeats of another peer.
     """
 
     def __init__(self, capacity_bytes: int) -> None:

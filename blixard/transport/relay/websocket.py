@@ -22,10 +22,10 @@ _UNSENT_BYTES = 128 * 1024
 
 
 def limit_buffering(transport: asyncio.Transport) -> None:
-    """Keep a backlog in the `SendQueue`, where it is ordered fairly and can be dropped.
+    """Limit the socket's buffers, so that waiting frames stay in the `SendQueue`.
 
-    By default, asyncio and the kernel buffer several megabytes, which would delay every ping and
-    heartbeat by seconds on a slow link.
+    The queue orders frames fairly and can drop them. By default, asyncio and the kernel buffer
+    several megabytes, which would delay every ping and heartbeat by seconds on a slow link.
     """
     if transport.is_closing():
         return
@@ -36,7 +36,10 @@ def limit_buffering(transport: asyncio.Transport) -> None:
 
 
 def abort(transport: asyncio.Transport) -> None:
-    """Drop a connection without waiting for the other side. The connection may be closed."""
+    """Drop a connection without waiting for the other side.
+
+    The connection may already be closed.
+    """
     # In early releases of Python 3.11, a TLS transport fails here once it has been closed twice.
     with suppress(AttributeError):
         transport.abort()

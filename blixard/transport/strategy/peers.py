@@ -33,7 +33,7 @@ class PeerTransport(Protocol):
 
 
 class RelayedTransport(PeerTransport, Protocol):
-    """QUIC over the path layer, which replaces plain QUIC where a relay is involved."""
+    """QUIC that can send through a relay. Replaces plain QUIC if either node has a relay."""
 
     def is_relayed(self, member: int) -> bool:
         """Return whether this node or the given node has a relay."""

@@ -13,7 +13,10 @@ from blixard.transport.strategy.rules import TransportOrder
 from blixard.transport.unreachable import unavailable
 
 VERIFY_SECONDS = 1.0
-"""How long a new stream waits for a transport to reply. Slower probes serve the next stream."""
+"""How long a new stream waits for the node to answer a probe on any transport.
+
+A later answer is still recorded, and helps to select the next stream's transport.
+"""
 
 
 def first_verified(links: NodeLinks, preferred: TransportOrder) -> TransportKind | None:

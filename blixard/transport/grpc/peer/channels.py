@@ -87,7 +87,7 @@ class Channels:
         each time the cluster is recovered from lost quorum.
     :param address: this node's advertised ``HOST:PORT``, sent with each call.
     :param find_address: returns a node's address for its number, or '' if unknown.
-    :param is_relayed: returns whether a node may be behind another NAT than this node.
+    :param is_relayed: returns whether a node may be behind a different NAT from this node.
     """
 
     def __init__(

@@ -58,7 +58,8 @@ class MessageEncoder:
         self._entry_cache.clear()
 
     def _encode_entries(self, entries: tuple[Entry, ...]) -> msgspec.Raw:
-        # Keyed by identity, because comparing entries costs as much as encoding them.
+        # The cache is keyed by object identity, because comparing entries costs as much as encoding
+        # them.
         cached = self._entry_cache.get(id(entries))
         if cached is None:
             cached = entries, msgspec.Raw(_encoder.encode(entries))

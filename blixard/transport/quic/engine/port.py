@@ -25,7 +25,7 @@ class Receiver(NamedTuple):
 
 
 class DatagramSocket(Protocol):
-    """A UDP socket, or a substitute such as the path layer (`blixard.transport.paths`)."""
+    """A UDP socket, or a virtual socket that can use relays (see `blixard.transport.paths`)."""
 
     @property
     def address(self) -> Address:

@@ -26,7 +26,7 @@ class AddressDiscovery:
     A NAT maps each socket to its own public port, so the query must use the socket that will carry
     the traffic. The owner of that socket passes incoming datagrams to `receive`.
 
-    :param url: the relay's URL, whose host the relay's certificate must name.
+    :param url: the relay's URL. The relay's certificate must be valid for the host in this URL.
     :param send: sends datagrams from the socket.
     :param ca_pem: CA certificates to trust in addition to the system's.
     """
@@ -41,7 +41,8 @@ class AddressDiscovery:
             alpn_protocols=[ALPN],
             server_name=parse_url(url).raw_host,
             cadata=ca_pem or None,
-            # Prefer the directory, because the file would be parsed completely for each handshake.
+            # Prefer the system's CA directory to its CA bundle file, because the complete bundle
+            # would be parsed for each handshake.
             capath=system.capath,
             cafile=None if system.capath else system.cafile,
             supported_versions=[QuicProtocolVersion.VERSION_1],

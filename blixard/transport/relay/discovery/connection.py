@@ -37,7 +37,10 @@ logging.getLogger("quic").setLevel(logging.CRITICAL)
 
 
 class DiscoveryConnection(QuicConnection):
-    """As a server, reports the client's address. As a client, sets `observed_address`.
+    """A connection for address discovery.
+
+    The server side reports the client's address, and the client side stores that address in
+    `observed_address`.
 
     The connection allows no streams.
     """
@@ -71,7 +74,8 @@ class DiscoveryConnection(QuicConnection):
         return False
 
     def _write_connection_limits(self, builder: QuicPacketBuilder, space: QuicPacketSpace) -> None:
-        # aioquic calls this method for each packet after the handshake, so it can add a frame.
+        # aioquic calls this method for each packet after the handshake, so this override can add a
+        # frame.
         super()._write_connection_limits(builder, space)
         address = self.get_peer_address()
         if self._is_client or address in (None, self._reported) or not self._peer_wants_reports():

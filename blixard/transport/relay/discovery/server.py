@@ -27,7 +27,10 @@ _IDLE_SECONDS = 35.0
 
 _HANDSHAKE_INTERVAL_SECONDS = 0.02
 _HANDSHAKE_BURST_SECONDS = 1.0
-"""Handshakes are limited to 50 per second, so that strangers cannot slow down the forwarding."""
+"""Limits the handshakes to 50 per second.
+
+Without the limit, unauthenticated clients could slow down the relay's forwarding.
+"""
 
 
 def server_configuration(chain_pem: bytes, key_pem: bytes) -> QuicConfiguration:
@@ -67,7 +70,8 @@ class DiscoveryServer:
         self._loop = asyncio.get_running_loop()
         self._routes: dict[bytes, Driver] = {}
         self._hosts: dict[Driver, str] = {}
-        # A connection counts until it ends, so the limiter also bounds the open connections.
+        # A connection counts as a handshake until it ends, so the limiter also bounds the open
+        # connections.
         self._limiter = HandshakeLimiter()
         self._busy_until = 0.0
         sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)

@@ -38,7 +38,7 @@ def config_error(path: object, problem: object) -> BlixardError:
 
 
 def load_config(path: Path) -> RelayConfig:
-    """Read the configuration, and resolve its relative paths against its directory. Blocking.
+    """Read the configuration. Relative paths start at the file's directory. Blocking.
 
     :raises BlixardError: FAILED_PRECONDITION if the file is missing or invalid.
     """

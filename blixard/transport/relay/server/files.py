@@ -27,7 +27,7 @@ _TOKEN = re.compile(r"[!-~]{16,512}")
 
 @dataclass(frozen=True)
 class Certificate:
-    """A certificate chain and its key, prepared for both listeners."""
+    """A certificate chain and its key, prepared for the HTTPS and QUIC listeners."""
 
     pems: tuple[bytes, bytes] = field(repr=False)
     https: ssl.SSLContext
@@ -43,7 +43,8 @@ def read_certificate(config: RelayConfig, current: Certificate | None = None) ->
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
-        # This call comes first because it rejects an encrypted key. OpenSSL would prompt instead.
+        # This call comes first because it rejects an encrypted key. OpenSSL would prompt for the
+        # passphrase instead.
         quic = server_configuration(chain, key)
         load_pems(context, chain, key + b"\n")
     except (ValueError, TypeError, UnsupportedAlgorithm, ssl.SSLError) as error:

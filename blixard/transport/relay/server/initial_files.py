@@ -29,14 +29,17 @@ port = {{port}}
 tokens_file = "{TOKENS_FILE}"
 metrics_tokens_file = "{_METRICS_TOKENS_FILE}"
 """
-# The relay reads its files as a member of the directory's group. It never needs the CA's key.
+# The relay reads its files as a member of the directory's group. The relay never needs the CA's
+# key, so only the owner can read that key.
 _OWNER, _GROUP, _EVERYONE = 0o600, 0o640, 0o644
 
 
 def create_missing(directory: Path, names: Sequence[str], port: int, now: datetime) -> list[str]:
     """Create a private CA, a certificate, tokens and a configuration. Return the written files.
 
-    Existing files are kept. Only a certificate of the private CA is replaced, if its names differ.
+    Existing files are kept, except for the relay's certificate and key. These two files are
+    replaced if the certificate does not list exactly `names`, or if the key is missing or does not
+    match. A certificate that the private CA did not issue is never replaced.
 
     :param names: the DNS names and IP addresses at which clients reach the relay.
     :raises BlixardError: INVALID_ARGUMENT for an invalid name; FAILED_PRECONDITION if the

@@ -8,7 +8,10 @@ import msgspec
 
 _MIB = 1024 * 1024
 _FRAME_COST_MIN = 2048
-"""The least that a frame is charged, because small frames cost processor time, not bandwidth."""
+"""The minimum size that a frame counts toward the rate limit.
+
+Small frames use little bandwidth, but still cost CPU time.
+"""
 
 _Count = Annotated[int, msgspec.Meta(ge=1)]
 _Seconds = Annotated[float, msgspec.Meta(gt=0)]
@@ -38,7 +41,7 @@ class RateLimit:
         self._updated_at = now
 
     def charge(self, frame_bytes: int, now: float) -> float:
-        """Charge a frame, and return how many seconds must pass before the next one."""
+        """Charge a frame, and return how many seconds must pass before the next frame."""
         if not self._rate:
             return 0.0
         refilled = min(self._rate, self._tokens + (now - self._updated_at) * self._rate)

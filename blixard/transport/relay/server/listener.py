@@ -64,7 +64,7 @@ class RelayServer:
         return int(listener.getsockname()[1])
 
     def set_access(self, access: Access) -> None:
-        """Replace the access rules, and disconnect the clients that they no longer admit."""
+        """Replace the access rules, and disconnect the clients that the new rules do not admit."""
         self._access = access
         for session in self._router.sessions:
             if not access.admits(session.peer_id, session.token):
@@ -102,7 +102,7 @@ class RelayServer:
                     raise
             case "/ping":  # iroh measures the latency to a relay with this path
                 return web.Response()
-            case "/generate_204":  # and detects captive portals with this one
+            case "/generate_204":  # iroh detects captive portals with this path
                 challenge = request.headers.get("X-Iroh-Challenge", "")
                 if _PORTAL_CHALLENGE.fullmatch(challenge):
                     headers = {"X-Iroh-Response": f"response {challenge}"}

@@ -80,7 +80,10 @@ class RelayProgram:
         connection.context = self._certificate.https
 
     async def _reload(self, server: RelayServer) -> None:
-        """Apply the valid files. A bad certificate must not delay the revocation of a token."""
+        """Reload the certificate and the access files independently of each other.
+
+        An invalid certificate must not delay the revocation of a token.
+        """
         problems = []
         try:
             access = await asyncio.to_thread(read_access, self.config)

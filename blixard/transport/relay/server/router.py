@@ -12,7 +12,10 @@ from blixard.transport.relay.server.session import Session
 
 
 class _Peer:
-    """The connections of one peer ID, which share a rate limit. The newest one receives."""
+    """The connections of one peer ID, which share a rate limit.
+
+    Datagrams for the peer go to the newest connection.
+    """
 
     def __init__(self, rate: RateLimit) -> None:
         self.rate = rate

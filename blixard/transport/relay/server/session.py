@@ -17,7 +17,7 @@ from blixard.transport.relay.websocket import Outbox, abort, read_frame
 
 _THROTTLE_NOTICE_SECONDS = 1.0
 _THROTTLE_MEMORY_SECONDS = 10.0
-"""How long after the latest pause a client is still reported as rate limited."""
+"""How long a client is still reported as rate limited after the relay last throttled it."""
 
 
 class Session:
@@ -103,7 +103,10 @@ class Session:
         await asyncio.sleep(seconds)
 
     async def _send_pings(self) -> NoReturn:
-        """Detect a client that has vanished or never reads: neither can echo a random ping."""
+        """Detect a client that has vanished or never reads.
+
+        Such a client cannot echo the random payload of a ping.
+        """
         while True:
             await asyncio.sleep(self._limits.ping_seconds)
             if self._throttled_at is not None and (
