@@ -68,7 +68,8 @@ class ClusterSwitcher:
     async def leave(self) -> None:
         """Stage a switch to a new single-node cluster."""
         try:
-            if self._settings.transport.iroh.relays:  # a relay may admit only this peer ID
+            # Keep the peer ID, because a relay may admit this host by that ID only.
+            if self._settings.transport.iroh.relays:
                 await in_thread(partial(reserve_current_key, self._data_dir))
             await in_thread(
                 partial(

@@ -26,9 +26,10 @@ _log = structlog.get_logger(__name__)
 class HttpsContexts:
     """The TLS contexts of the HTTPS listener.
 
-    The operator's certificate is presented if the client asks for one of its names (SNI). If the
-    node's own certificate has that name too, only browsers get the operator's certificate. Other
-    clients could already verify that name with the cluster's CA, and must keep working.
+    The operator's certificate is presented if the client requests a name (SNI) that this
+    certificate covers. If the node's own certificate has that name too, only browsers get the
+    operator's certificate. Other clients may trust only the cluster's CA, so they still get the
+    node's certificate.
     """
 
     def __init__(self, settings: Tls, credentials: NodeCredentials) -> None:
@@ -59,7 +60,7 @@ class HttpsContexts:
         """Load the operator's certificate if it has changed.
 
         A broken file is logged, and the previous certificate stays in use. The node also starts
-        with a broken file, because its VMs must not depend on a certificate for browsers.
+        with a broken file, because the node's VMs must not depend on a certificate for browsers.
         """
         settings = self._settings
         try:
@@ -110,7 +111,8 @@ class HttpsContexts:
         if covers(certificate.names, server_name) and (
             is_browser or not covers(self._node_names, server_name)
         ):
-            # This replaces the certificate. Whether a client certificate is requested stays as is.
+            # Changing the context replaces the server's certificate, but does not change whether a
+            # client certificate is requested.
             connection.context = context
 
 

@@ -250,7 +250,10 @@ class NodeRuntime:
         self._cluster_loops_started = True
 
     def start_lease_loop(self) -> LeaseLoop:
-        """Start the loop that arms VMs. Call this first, so that the loop stops last."""
+        """Start the loop that renews this node's lease for high availability.
+
+        Call this method before starting the other loops, so that the lease loop stops last.
+        """
         self._fencing = loop = make_lease_loop(self.node, self.peers)
         self._cleanup.push_async_callback(close_lease_loop, loop)
         loop.start()

@@ -169,7 +169,8 @@ class Daemon:
             node,
             peers,
             membership=node.engine,
-            # A witness stores nothing under this temporary key. It only signs console tickets.
+            # A witness does not have the cluster's key, so it gets a temporary key. That key only
+            # signs console tickets, and encrypts no stored data.
             secrets=SecretBox(os.urandom(32)) if is_witness else await open_secrets(node),
             certificates=renewer,
             ca_sha256=credentials.ca_fingerprint,

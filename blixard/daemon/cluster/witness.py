@@ -1,4 +1,7 @@
-"""Determines whether this daemon runs as a witness, and records a witness's version."""
+"""Determines whether this daemon runs as a witness, and records a witness's version.
+
+A witness is a Raft voter that runs no VMs and holds no cluster keys.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,9 @@ def joined_as_witness(data_dir: Path) -> bool:
 def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool) -> bool:
     """Return whether to start without a hypervisor and without the cluster's keys. Blocking.
 
-    A host keeps the kind that it joined with, so that an edit of ``node.witness`` cannot abandon
-    running VMs. The setting decides only while the host is alone in an empty cluster.
+    Whether a host is a witness is fixed when the host joins a cluster, so that an edit of
+    ``node.witness`` cannot abandon running VMs. The setting decides only while the host is alone in
+    an empty cluster.
     """
     data_dir, name = Path(settings.node.data_dir), settings.node.name
     is_undecided = not has_joined and not join_blocker(state, name)

@@ -1,1 +1,1 @@
-"""Builds the parts of high availability."""
+"""Builds the components for high availability: the lease loop, fencing and blixard-guard."""

@@ -1,4 +1,4 @@
-"""Connects the BMC loops to the node, and updates the gauges of BMCs and of the witness."""
+"""Sets up fencing through BMCs (baseboard management controllers), and updates its gauges."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from blixard.state.nodes.witness import find_witness
 
 
 def make_bmc_ports(node: Node, call_peer: PeerCaller, secrets: SecretBox) -> BmcPorts:
-    """Return the dependencies of the loops that check and ask BMCs."""
+    """Return the dependencies of the loops that verify and query BMCs."""
 
     async def hardware_ids(name: str) -> tuple[str, ...]:
         if name == node.settings.node.name:

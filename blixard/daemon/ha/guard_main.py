@@ -1,5 +1,8 @@
 """Implements the blixard-guard command. See `blixard.guard`.
 
+The guard is the service that freezes a node's armed guests when the node's lease expires, and that
+feeds the host's watchdog. An armed VM is a VM that may fail over automatically.
+
 The guard does not read the settings file, because a mistake in that file would then keep the guard
 from restarting, and the watchdog would reset the host. blixardd passes the settings instead.
 """
@@ -84,9 +87,10 @@ def main() -> None:
 
 
 def _prepare_exit(guard: Guard) -> bool:
-    """Try to leave no guest that needs the guard, and return whether that worked.
+    """Try to get all armed guests disarmed or stopped, and return whether that succeeded.
 
-    A stop and a restart send the same signal, so the guard must assume that it does not return.
+    A stop and a restart send the same signal, so the guard must assume that it will not be
+    restarted.
     """
     guard.request_disarm()
     guard.check()
@@ -94,7 +98,8 @@ def _prepare_exit(guard: Guard) -> bool:
     limit = boottime() + STOP_SECONDS
     while True:
         guard.check()
-        # During a shutdown the VMs stay armed, and libvirt has already given the guests their time.
+        # During a host shutdown the VMs stay armed, so kill the remaining guests. libvirt has
+        # already given them time to shut down cleanly.
         if _is_idle(guard) or (is_shutdown and guard.kill_guests()):
             return True
         can_disarm = lease_holds(guard.instructions, boottime())
@@ -111,7 +116,8 @@ def _configure_logging() -> None:
     handler = logging.StreamHandler()
     if "JOURNAL_STREAM" in os.environ:
         handler.setFormatter(_JournalFormatter())
-        # Lose log lines rather than wait for a hung journald, which would reset the host.
+        # Drop log lines if journald hangs. A guard that waited for journald would stop feeding the
+        # watchdog, which would then reset the host.
         os.set_blocking(sys.stderr.fileno(), False)
         logging.raiseExceptions = False
     logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[handler])

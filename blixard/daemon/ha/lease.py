@@ -1,4 +1,8 @@
-"""Builds a node's lease loop, and connects the loop to the guard, the peers and the metrics."""
+"""Builds a node's lease loop, and connects the loop to blixard-guard, the peers and the metrics.
+
+The loop renews the node's lease: the time for which the node may run its highly available VMs
+without hearing from a quorum.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +52,11 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
 
 
 async def release_lease_early(loop: LeaseLoop) -> None:
-    """Stop the loop as the daemon's first step, unless the host is shutting down.
+    """Stop the loop as the first step of stopping the daemon, unless the host is shutting down.
 
-    If all daemons are stopped together, each node still has a quorum at this point. A host that
-    shuts down keeps its lease until its guests have shut down and sent their last writes.
+    Releasing the lease needs a quorum. Even if all daemons are stopped together, each node still
+    has a quorum at this point. A host that shuts down keeps its lease until its guests have shut
+    down and sent their last writes.
     """
     if loop.has_armed_guests and not await asyncio.to_thread(host.is_shutting_down):
         await close_lease_loop(loop)

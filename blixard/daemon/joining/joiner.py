@@ -38,9 +38,9 @@ if TYPE_CHECKING:
 
 _JOIN_TIMEOUT_SECONDS = 60.0
 _DIRECT_SECONDS = 5.0
-"""How long connecting to an address may take if the relay is an alternative."""
+"""The timeout for connecting to a member's address if the host can also join through a relay."""
 _RELAY = "relay"
-"""Stands for the token's relay in a list of addresses."""
+"""In a list of addresses, the placeholder for the relay that the enrolment token names."""
 _HOME_RELAY = "transport.iroh.home_relay"
 _NO_RELAY = (
     f"the token names a relay, but this host contacts no relay unless {_HOME_RELAY} is set: set "
@@ -141,7 +141,8 @@ class Joiner:
         if self._relays is None or not presented.relays:
             yield await opening
             return
-        # The address may be private to another site. It then leads nowhere, or to a different host.
+        # The address may be a private address at another site. From this host, such an address is
+        # unreachable or belongs to a different host.
         try:
             transport = await asyncio.wait_for(opening, _DIRECT_SECONDS)
         except TimeoutError as error:
@@ -221,8 +222,9 @@ class Joiner:
     ) -> JoinClusterRequest | None:
         """Return a request that may succeed after `error`, or None if there is none."""
         if error.code is Code.INVALID_ARGUMENT:
-            # An older member rejects the fields that it does not know: `shows` is from 0.6.0, and
-            # `relays` (which keeps `witness` from being omitted) from feature level 15.
+            # An older member rejects the fields that it does not know. `shows` was added in 0.6.0,
+            # and `relays` at feature level 15. If `relays` is set, `witness` is encoded too, so the
+            # error may name either field.
             if error.field in ("relays", "witness") and request.relays:
                 return replace(request, relays=())
             return replace(request, shows="") if error.field == "shows" and request.shows else None

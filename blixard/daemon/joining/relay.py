@@ -1,4 +1,4 @@
-"""Connects a joining host to its relays, and to the member that its enrolment token names."""
+"""Connects a joining host to its relays, and to the member that the enrolment token names."""
 
 from __future__ import annotations
 
@@ -42,15 +42,18 @@ class JoinRelays:
 
     @property
     def is_reachable(self) -> bool:
-        """Whether members can reach this host through one of its relays."""
+        """Whether members can reach this host through one of the host's relays."""
         return self._paths.relays.is_reachable
 
     @asynccontextmanager
     async def member_endpoint(self, token: str) -> AsyncIterator[Endpoint]:
-        """Yield a client for the token's member. The token goes only to a server of the pinned CA.
+        """Yield a client for the member that the enrolment token names.
 
-        :raises BlixardError: UNAVAILABLE if the member does not answer; UNAUTHENTICATED if it does
-            not have the pinned CA.
+        The token contains the hash of the cluster's CA certificate (the pin). The token is sent
+        only to a server whose certificate comes from that CA.
+
+        :raises BlixardError: UNAVAILABLE if the member does not answer; UNAUTHENTICATED if the
+            member does not have the pinned CA.
         """
         peer_id = self._presented.peer_id
         contact = Contact(name="the token's member", relays=self._presented.relays)
@@ -66,7 +69,7 @@ class JoinRelays:
             await engine.close()
 
     async def close(self) -> None:
-        """Leave the relays."""
+        """Disconnect from the relays."""
         await self._paths.close()
 
     async def _fetch_ca(self) -> bytes:
@@ -100,7 +103,10 @@ class JoinRelays:
 
 
 def _self_signed_credentials(ca_pem: bytes) -> NodeCredentials:
-    """Return credentials that trust the cluster's CA. QUIC requires some client certificate."""
+    """Return self-signed credentials that trust the cluster's CA.
+
+    The QUIC listener requires a client certificate, and the CA has not certified this host yet.
+    """
     key = new_key()
     certificate = new_ca(key, cluster_id="joining", now=datetime.now(UTC))
     return NodeCredentials(

@@ -67,7 +67,11 @@ async def _join(settings: Settings, token: str, on_status: Callable[[str], None]
 
 
 def _should_join(settings: Settings) -> bool:
-    """Return whether ``cluster.join`` is set, or a relay in the token can replace that setting."""
+    """Return whether to join a cluster on the first start.
+
+    The host joins if ``cluster.join`` is set, or if both the settings and the enrolment token name
+    a relay.
+    """
     cluster = settings.cluster
     if cluster.join or not (cluster.join_token_file and settings.transport.iroh.relays):
         return bool(cluster.join)

@@ -1,1 +1,5 @@
-"""Connects the two nodes of a migration: `tunnels` always, and `native_tls` where possible."""
+"""Connects the two nodes of a migration.
+
+Every migration uses `tunnels`. Where possible, `native_tls` also connects the two QEMU processes
+directly.
+"""

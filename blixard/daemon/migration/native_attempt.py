@@ -1,4 +1,4 @@
-"""Holds the resources of one attempt at a migration with native TLS, on either node."""
+"""Holds the resources of one migration attempt with QEMU's native TLS, on the source or target."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ABORT_REPEAT_SECONDS = 0.2
 
 
 class NativeHost:
-    """What all attempts on one node share.
+    """The resources that all migration attempts on one node share.
 
     libvirt has one certificate directory for the whole host. An attempt therefore holds `lock`
     from writing its certificates until its QEMU has loaded them.
@@ -51,7 +51,9 @@ class NativeAttempt:
         self.is_closed = False
 
     async def lock(self, timeout_seconds: float) -> None:
-        """Wait for exclusive use of the certificate directory. Do nothing if it is already held.
+        """Wait for exclusive use of the certificate directory.
+
+        Do nothing if this attempt already holds the lock.
 
         :raises BlixardError: `busy_error` after the timeout.
         """
@@ -67,7 +69,7 @@ class NativeAttempt:
     def install(
         self, connections: QemuConnections, role: Role, *, ca: bytes, certificate: bytes, key: bytes
     ) -> None:
-        """Write the certificates for QEMU, and take responsibility for QEMU's connections.
+        """Write the certificates for QEMU, and make `close` abort QEMU's connections.
 
         :raises BlixardError: `unavailable_error` if a file cannot be written.
         """
@@ -82,7 +84,10 @@ class NativeAttempt:
         self._cleanup.callback(connections.abort)
 
     def watch(self, connections: QemuConnections, tunnel: Tunnel) -> None:
-        """Unlock the directory when QEMU has started, and abort when the tunnel ends."""
+        """Unlock the certificate directory once QEMU has loaded the certificates.
+
+        Abort QEMU's connections when the migration's tunnel ends.
+        """
         self._task = spawn(
             self._watch(connections, tunnel), name="native TLS", on_failure=self._host.on_failure
         )
@@ -100,7 +105,8 @@ class NativeAttempt:
                 await asyncio.wait({ended}, timeout=START_POLL_SECONDS)
             self._unlock()
             await ended
-            # The source's libvirt may still open a connection, until its migration call returns.
+            # On the source, abort repeatedly, because libvirt may open another connection until its
+            # migration call returns.
             while connections.target_address:
                 connections.abort()
                 await asyncio.sleep(ABORT_REPEAT_SECONDS)

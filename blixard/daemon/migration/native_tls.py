@@ -38,7 +38,10 @@ from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.security import certificates, migration_certificates
 
 ADMIT_WAIT_SECONDS = 3.0
-"""How long the target waits for its certificate directory. Less than a call's timeout."""
+"""How long the target waits to lock its certificate directory.
+
+This time is shorter than the timeout of the source's call.
+"""
 
 
 class NativeTlsMigrations:
@@ -83,7 +86,8 @@ class NativeTlsMigrations:
         self.check_ready()
         peer = self._tunnels.identity_of(source)
         for _ in range(len(self._port_pairs)):
-            # Rotate, so that concurrent probes and consecutive attempts get different ports.
+            # Rotate the port pairs, so that concurrent probes and consecutive attempts get
+            # different ports.
             self._port_pairs.rotate(-1)
             if listeners := self._listen(ports := self._port_pairs[-1]):
                 work = probe.answer(listeners, self._tunnels.tls_contexts(), peer)

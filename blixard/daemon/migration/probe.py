@@ -15,7 +15,10 @@ from contextlib import suppress
 from blixard.dataplane.channel.identity import Peer, TlsContexts, peer_uri
 
 CONNECT_SECONDS = 2.0
-"""Long enough to repeat a lost packet. A firewall that drops the probe costs this much time."""
+"""The timeout of a probe, which is long enough for TCP to retransmit a lost packet.
+
+If a firewall drops the probe, the migration is delayed by this time.
+"""
 LISTEN_SECONDS = 5.0
 _END = b"\n"
 
@@ -57,7 +60,10 @@ async def _answer(listener: socket.socket, contexts: TlsContexts, source: Peer) 
 
 
 async def find_problem(address: str, port: int, contexts: TlsContexts, target: Peer) -> str:
-    """Probe a port. Return '' if QEMU can use the port, or else a phrase about the source."""
+    """Probe a port. Return '' if QEMU can use the port, or else the problem.
+
+    The problem is worded to follow the name of the source node, as in "cannot connect to ...".
+    """
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             reader, writer = await asyncio.open_connection(
@@ -76,7 +82,8 @@ async def find_problem(address: str, port: int, contexts: TlsContexts, target: P
     except OSError as error:
         cause = str(error)
     else:
-        # libvirt makes QEMU listen on the very address to which the source connects.
+        # The target must see the address to which the source connected, because libvirt makes the
+        # target's QEMU listen on exactly that address.
         if reply == _reply(address, port):
             return ""
         return f"reaches {target.name} only through address translation (NAT)"

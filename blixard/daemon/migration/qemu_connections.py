@@ -68,8 +68,12 @@ class QemuConnections(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def abort_recorded(directory: Path) -> None:
-    """Abort the connections that a killed daemon has left without a heartbeat."""
+    """Abort the recorded connections of a daemon that was killed.
+
+    Without that daemon's tunnel heartbeats, nothing would detect a dead peer on these connections.
+    """
     for path in directory.glob("*.json"):
-        with suppress(OSError, msgspec.MsgspecError):  # the daemon was killed while it wrote
+        # The file is incomplete if the daemon was killed while writing it.
+        with suppress(OSError, msgspec.MsgspecError):
             msgspec.json.decode(path.read_bytes(), type=QemuConnections).abort()
         path.unlink(missing_ok=True)

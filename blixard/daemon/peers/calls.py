@@ -37,7 +37,7 @@ class PeerCalls:
     messages.
 
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
-    :param relay: the transport to the members for which a relay is involved.
+    :param relay: the QUIC transport that is used if this node or the other member has a relay.
     :param address: this node's peer address, ``HOST:PORT``.
     :param address_of: maps a member ID to ``HOST:PORT``, or to '' if unknown.
     :param name_of: maps a member ID to the member's name.
@@ -125,7 +125,10 @@ class PeerCalls:
         return tuple(streams_by_kind[kind] for kind in preferred)
 
     def image_streams_to(self, member: int) -> tuple[tuple[Carrier, PeerStreams], ...]:
-        """Return `image_streams` for one member, with QUIC over the path layer if that applies."""
+        """Return `image_streams` for one member.
+
+        If either node has a relay, the QUIC transport is the one that can send through relays.
+        """
         if not self._relay.is_relayed(member):
             return self.image_streams()
         streams_by_kind: dict[TransportKind, tuple[Carrier, PeerStreams]] = {

@@ -207,7 +207,8 @@ class PeerConnections:
     ) -> None:
         """Start listening, and connect the engine's `network` to the peers.
 
-        :param new_listener: creates the listener for members that connect over the path layer.
+        :param new_listener: creates the QUIC listener that serves a member if this node or that
+            member has a relay.
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._native_tls.recover()
@@ -289,7 +290,7 @@ class PeerConnections:
         return self.grpc_network.addresses.unregistered_addresses()
 
     def own_paths(self) -> MemberPaths:
-        """Return what this node's member record should say about its paths."""
+        """Return the peer ID, relays and TCP reachability to store in this node's member record."""
         return self.relay.own_paths()
 
     def admission(self) -> Admission:
@@ -419,7 +420,7 @@ class PeerConnections:
                 callback(address)
 
     async def _watch_tcp_paths(self) -> None:
-        """Keep the list of members without a TCP path up to date."""
+        """Keep track of the members that this node can reach over QUIC but not over TCP."""
         await self.relay.started.wait()
         async for _ in watch_tcp_paths(
             self.relay.tcp_unreachable,

@@ -1,4 +1,8 @@
-"""Runs the path layer and its QUIC engine for the members in `blixard.daemon.peers.relay`."""
+"""Runs QUIC over direct or relayed paths, for pairs of nodes in which either node has a relay.
+
+`blixard.daemon.peers.relay` selects the members, and `blixard.transport.paths` selects the path to
+each member.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +86,7 @@ class MemberPathLayer:
         self._set_contacts()
 
     def set_members(self, members: Mapping[int, MemberAddress]) -> None:
-        """Keep paths to these members."""
+        """Maintain direct or relayed paths to these members."""
         if members is not self._members:
             self._members = members
             self._set_contacts()
@@ -108,7 +112,7 @@ class MemberPathLayer:
         self._listener.disconnect_member(member)
 
     async def close(self) -> None:
-        """End all calls, and leave the relays."""
+        """End all calls, and disconnect from the relays."""
         for task in self._tasks:
             await cancel_and_wait(task)
         await self.quic.close()
@@ -126,13 +130,14 @@ class MemberPathLayer:
         return format_address((address.host, address.port))
 
     def _learn_peer_id(self, connection: Connection) -> None:
-        """Follow a member whose peer key has changed.
+        """Switch to a member's new peer ID if the connection's certificate proves that ID.
 
-        The member cannot update its record until the leader reaches it under the new peer ID.
+        This node cannot wait for the new ID to appear in the member's record. The member can update
+        that record only after the leader has reached the member under the new peer ID.
         """
         try:
             member = self._members.get(identity_of(connection.certificate).number)
-        except BlixardError:  # a client's certificate
+        except BlixardError:  # the certificate belongs to an API client and not to a node
             return
         peer = self.paths.peer_at(connection.address.host)
         if member is None or peer is None or peer.id == self._peer_id(member.id):

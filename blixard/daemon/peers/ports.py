@@ -28,7 +28,7 @@ class PeerPorts(PeerConnections, Protocol):
         ...
 
     def own_paths(self) -> MemberPaths | None:
-        """Return what this node's member record should say about its paths, if anything."""
+        """Return the peer ID, relays and TCP reachability for this node's member record, if any."""
         ...
 
     def changed_addresses(self) -> Mapping[int, str]:

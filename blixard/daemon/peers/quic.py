@@ -27,7 +27,10 @@ GRACE_SECONDS = 5.0
 
 
 class QuicListener:
-    """Serves a dispatcher on the node's UDP port (`open`) or over the path layer (`open_paths`).
+    """Serves a dispatcher over QUIC.
+
+    `open` listens on the node's UDP port. `open_paths` listens on a virtual socket that also
+    receives through relays (see `blixard.transport.paths`).
 
     :param on_refusal: called with the reason for each peer that is refused before its first call.
     """
@@ -65,9 +68,9 @@ class QuicListener:
     def open_paths(
         self, engine: QuicEngine, paths: OpenSocket, on_admitted: Callable[[Connection], None]
     ) -> None:
-        """Serve members and joining hosts over the path layer.
+        """Serve members and joining hosts on the virtual socket that can use relays.
 
-        All protocols are served, because these members may have no other transport.
+        All ALPN protocols are served, because these members may have no other transport.
         """
 
         def accept(connection: Connection) -> Callable[[Stream], Reader]:

@@ -1,8 +1,9 @@
-"""Connects this node to the members for which a relay is involved.
+"""Connects this node to other members through NAT, with the help of relays.
 
 A pair of nodes is *relayed* if either node has a relay. The QUIC traffic of such a pair uses the
-path layer, which prefers a direct path to the relay. The path layer starts only when the first such
-pair exists, so a cluster without relays does not load it.
+*path layer* (`blixard.transport.paths`), which sends packets directly if possible and through a
+relay otherwise. The path layer starts only when the first such pair exists, so a cluster without
+relays does not import that package.
 """
 
 from __future__ import annotations
@@ -83,7 +84,7 @@ class RelayTransport:
         self._task: asyncio.Task[None] | None = None
 
     async def start(self, new_listener: Callable[[], QuicListener]) -> None:
-        """Open the UDP port and the path layer as far as they are needed. Waits for no relay.
+        """Open the UDP port and start the path layer, if needed. Does not wait for a relay.
 
         :raises BlixardError: FAILED_PRECONDITION if a file in the relay settings cannot be read, or
             if `transport.mode` includes QUIC and the port cannot be bound.
@@ -107,7 +108,7 @@ class RelayTransport:
         return member in self.members()
 
     def own_paths(self) -> MemberPaths:
-        """Return what this node's member record should say about its paths."""
+        """Return the peer ID, relays and TCP reachability to store in this node's member record."""
         unreachable = sorted(self.tcp_unreachable & self.members().keys())
         return MemberPaths(self.peer_id, self._own_relays, tuple(unreachable))
 
@@ -156,7 +157,7 @@ class RelayTransport:
 
     @asynccontextmanager
     async def disconnected(self) -> AsyncIterator[None]:
-        """Leave the relays for the duration of a join, which connects with the same peer ID."""
+        """Disconnect from the relays during a join, because the join uses the same peer ID."""
         if self._layer is None:
             yield
             return
@@ -172,7 +173,8 @@ class RelayTransport:
             self.udp.close()
 
     def _relayed(self, records: Sequence[MemberRecord]) -> dict[int, MemberAddress]:
-        # A joining node's table is incomplete until the log contains the node's own admission.
+        # On a joining node, the members table is incomplete until the log contains the node's own
+        # admission. Until then, also use the members from the join reply.
         has_own = any(record.id == self._identity.number for record in records)
         members = (*(() if has_own else self._initial_members), *map(address_view, records))
         return {

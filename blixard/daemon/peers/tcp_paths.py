@@ -14,7 +14,10 @@ from blixard.transport.strategy.links import NodeLinks
 ROUND_SECONDS = 1.0
 RECHECK_SECONDS = 30.0
 CONFIRM_SECONDS = 3.0
-"""How long TCP must keep failing while QUIC works. A restarting member causes a shorter failure."""
+"""How long TCP must keep failing, while QUIC works, before a member is recorded as unreachable.
+
+The delay ignores the shorter failure that a member's restart causes.
+"""
 
 
 async def watch_tcp_paths(

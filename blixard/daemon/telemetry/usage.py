@@ -13,7 +13,11 @@ from blixard.usage.recorder import UsageRecorder
 async def update_usage_metrics(
     metrics: UsageMetrics, recorder: UsageRecorder, state: ClusterState, local_node: str
 ) -> None:
-    """Read the counters now, because those of the last sample would make rates uneven."""
+    """Set the usage metrics from a fresh reading of the counters.
+
+    The recorder's last periodic sample is not used, because its age differs from scrape to scrape.
+    Prometheus assigns the time of the scrape to each value, so the computed rates would fluctuate.
+    """
     counters = await recorder.read_counters()
     metrics.set(
         asdict(counters[HOST]) if counters else None,
