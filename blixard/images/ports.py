@@ -42,8 +42,8 @@ class StreamOrder(Value, frozen=True):
     """A request to serve an image over NBD while the image is being fetched.
 
     :param boot_trace: the chunks to fetch before the rest of the image, in order.
-    :param trusted_manifest: the digest of the only manifest whose chunks may be served before two
-        nodes have confirmed it.
+    :param trusted_manifest: the digest of a manifest (a list of chunk hashes) whose chunks may be
+        served at once. Any other manifest must first be confirmed by two nodes.
     """
 
     sha256: str
@@ -54,10 +54,10 @@ class StreamOrder(Value, frozen=True):
 
 
 class ImageStream(Protocol):
-    """The NBD export of an image for one guest. The caller closes it. Used on the event loop.
+    """The NBD export of an image for one guest. The caller must close the export.
 
-    The export reads from a running `ImageMover.fetch` of the image, or from the stored file. It
-    does not start a transfer itself.
+    The export reads from a running `ImageMover.fetch` of the image, or from the stored file. The
+    export does not start a transfer. Call the methods on the event loop.
     """
 
     async def serve(self) -> None:
@@ -67,13 +67,13 @@ class ImageStream(Protocol):
         """
 
     async def check(self, seconds: float) -> None:
-        """Serve, and wait until the image's header and the ranges of all failed reads are here.
+        """Start serving, and wait for the image's header and the ranges of all failed reads.
 
         :raises BlixardError: UNAVAILABLE after `seconds`; INVALID_ARGUMENT for a bad header.
         """
 
     async def boot_trace(self) -> ChunkRuns:
-        """Return the chunks that were read so far; none if the serving process has crashed.
+        """Return the chunks that were read so far; no chunks if the serving process has crashed.
 
         :raises BlixardError: if the serving process exits.
         """

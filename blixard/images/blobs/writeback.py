@@ -27,9 +27,9 @@ class Writeback:
 
     :param fd: remains owned by the caller, and must stay open until `close`.
     :param evictable_bytes: returns how many bytes at the start of the file will not be read soon.
-        Once these bytes are on disk, they are dropped from the page cache, so that they do not
-        evict more useful pages. The kernel can then also reuse the freed pages for later writes.
-        Reusing them is faster than writing to memory that has not been used recently.
+        Once these bytes are on disk, their pages are dropped from the page cache, so that the file
+        does not evict more useful data. Dropping the pages also speeds up later writes, because the
+        kernel fills recently freed pages faster than pages that have long been unused.
     """
 
     def __init__(self, fd: int, evictable_bytes: Callable[[], int] = lambda: 0) -> None:

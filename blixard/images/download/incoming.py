@@ -137,7 +137,7 @@ class IncomingImage:
         return True
 
     def save_manifest(self) -> None:
-        """Store the manifest, so that a later transfer can serve reads without reaching a node."""
+        """Store the manifest, so that a later transfer can serve reads if no peer is reachable."""
         with suppress(OSError):  # a later transfer then gets the manifest from a node
             incoming_files.save_manifest(self._layout, self.manifest)
 

@@ -66,7 +66,8 @@ class Serve(Message, frozen=True):
 class DialAndServe(Message, frozen=True):
     """Open a reverse data channel to a peer, and serve an image on it; answered by `Dialled`.
 
-    In a reverse data channel, the serving node connects, because the fetching node cannot.
+    In a reverse data channel, the serving node connects, because the fetching node cannot reach the
+    serving node over TCP.
     """
 
     call: int
@@ -200,7 +201,10 @@ class Refused(Message, frozen=True):
 
 
 REVERSE_SUBJECT_PREFIX = "0" * 48
-"""The start of a reverse data channel's subject. No image has such a SHA-256."""
+"""The prefix of a reverse data channel's subject (the string that says what a channel is for).
+
+The subject of a normal data channel is an image's SHA-256, which in practice never has this prefix.
+"""
 
 
 def reverse_subject(call: int) -> str:

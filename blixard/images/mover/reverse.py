@@ -1,6 +1,8 @@
 """Passes reverse data channels from the listener to the threads that wait for them.
 
-In a reverse data channel, the serving node connects, because the fetching node cannot.
+A data channel is a direct TLS connection for an image transfer. Normally the fetching node
+connects. In a reverse data channel, the serving node connects, because the fetching node cannot
+reach the serving node over TCP.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ class ReverseChannels:
     def expect(self, peer: str, subject: str) -> Iterator[Callable[[], SocketLink]]:
         """Accept a channel during the block, and provide a function that waits for the channel.
 
-        The function raises `LinkBrokenError` on a timeout. A channel that is not taken is closed.
+        The function raises `LinkBrokenError` on a timeout. If a channel arrives but the function
+        has not returned it by the end of the block, the channel is closed.
         """
         links: list[SocketLink] = []
 

@@ -1,4 +1,7 @@
-"""Runs, in the mover, the NBD servers of the images that guests read while they arrive."""
+"""Runs the NBD servers through which guests read images that are still being fetched.
+
+The servers run in the mover, the helper process that transfers images.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Controls, from the daemon, an NBD export that the mover (the transfer process) serves."""
+"""The daemon's handle for an NBD export that the mover (the image transfer process) serves."""
 
 from __future__ import annotations
 

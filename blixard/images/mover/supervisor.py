@@ -45,7 +45,7 @@ class MoverSupervisor(supervisor.Supervisor[m.ToDaemon]):
         return process.port, issued.ticket
 
     async def dial_and_serve(self, offer: ChannelOffer, subject: str, sha256: str) -> None:
-        """Open a reverse data channel to a peer, and start serving an image on it.
+        """Connect to a peer that cannot connect to this node, and start serving an image.
 
         :raises BlixardError: if the peer is unreachable, or the mover cannot be started.
         """

@@ -150,7 +150,11 @@ class Worker:
             self._swarm.serve(link, sha256)
 
     def _accept(self, link: SocketLink, subject: str) -> None:
-        """Serve an incoming data channel, or pass a reverse one to the thread that awaits it."""
+        """Serve an incoming data channel.
+
+        If the peer has connected in order to send an image (a reverse data channel), pass the
+        channel to the waiting thread instead.
+        """
         if not subject.startswith(m.REVERSE_SUBJECT_PREFIX):
             self._serve(link, subject)
         elif not self._reverse_channels.deliver(link, subject):

@@ -19,7 +19,10 @@ from blixard.images.formats.detect import SECTOR_BYTES
 from blixard.model.errors import BlixardError
 
 CONNECTIONS_MAX = 4
-"""QEMU uses one connection. An old connection may still be closing when a guest restarts."""
+"""QEMU uses one connection, but the limit is higher.
+
+When a guest restarts, its old connection may still be closing.
+"""
 WAITING_READS_MAX = 16
 """The number of reads per connection that may wait for data. QEMU sends no more than this."""
 HANDSHAKE_SECONDS = 60.0
@@ -46,7 +49,8 @@ class Export(Protocol):
 class _PaddedExport:
     """Pads an export with zeros to a whole number of sectors, as QEMU does with a file.
 
-    Otherwise QEMU shortens its request for the last sector, but waits forever for a complete one.
+    Otherwise QEMU shortens its request for the last sector, but then waits forever for a reply with
+    a complete sector.
     """
 
     def __init__(self, export: Export) -> None:
@@ -126,7 +130,8 @@ class _Session:
             while True:
                 request = nbd.receive_exactly(self._connection, nbd.REQUEST.size)
                 magic, _, command, handle, offset, length = nbd.REQUEST.unpack(request)
-                # A write carries a payload, so the connection cannot continue after one.
+                # Disconnect after a write request, because its unread payload would be parsed as
+                # the next request.
                 if magic != nbd.REQUEST_MAGIC or command in {nbd.CMD_DISCONNECT, nbd.CMD_WRITE}:
                     return
                 is_in_range = offset + length <= self._export.size_bytes

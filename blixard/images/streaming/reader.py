@@ -1,4 +1,4 @@
-"""Reads an image for one guest: from the image's transfer, and later from the stored file."""
+"""Reads an image for one guest, first from the running transfer and later from the stored file."""
 
 from __future__ import annotations
 
@@ -20,18 +20,19 @@ from blixard.model.replicated.boot_traces import ChunkRuns
 READ_SECONDS = 10.0
 """How long a read waits for its data. The read then fails, which pauses the guest.
 
-The limit is below the 30 s after which guests reset their disk controller, and after which libvirt
-gives up on a QEMU that waits for a read.
+The limit is below 30 s for two reasons. After 30 s, guests reset their disk controller, and libvirt
+gives up on a QEMU that is blocked in a read.
 """
 POLL_SECONDS = 0.05
-"""How often a read looks for the image's transfer while none is running."""
+"""How often a waiting read checks whether a transfer of the image has started."""
 FAILED_READS_MAX = 64
 
 
 class StreamReader:
     """Implements `blixard.images.streaming.nbd_server.Export`. Blocking and thread-safe.
 
-    The reader outlives transfers: the daemon starts a new transfer whenever one fails.
+    The reader outlives transfers, because the daemon replaces a failed transfer with a new
+    transfer.
     """
 
     def __init__(self, swarm: Swarm, order: StreamOrder) -> None:
@@ -139,16 +140,21 @@ class StreamReader:
     def _trusts(self, fetch: FetchOrder) -> bool:
         """Return whether the transfer's chunks may be served before the complete file is hashed.
 
-        Any node can record the image's SHA-256 under another name, with a forged manifest, and a
-        transfer may choose that manifest.
+        Chunks are verified only against the manifest (the list of chunk hashes), so the manifest
+        must be trustworthy. Any node can create another image record with the same SHA-256 and a
+        forged manifest, and a transfer may use the manifest of that record.
         """
         digest = fetch.manifest_digest
         return bool(digest) and (fetch.is_confirmed or digest == self._order.trusted_manifest)
 
     def _acquire_stored(self) -> SharedImage | None:
-        """Return the stored image with a reference for the caller, or None if there is none."""
+        """Return the stored image, or None if it is not stored.
+
+        The caller must release the image.
+        """
         with self._lock:
             if self._stored is None and not self._closed:
-                with suppress(BlixardError):  # absent or damaged: a new transfer will begin
+                # If the image is absent or damaged, a new transfer will begin.
+                with suppress(BlixardError):
                     self._stored = self._swarm.acquire_stored(self._order.sha256)
             return self._stored if self._stored is not None and self._stored.acquire() else None

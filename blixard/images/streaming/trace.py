@@ -7,7 +7,10 @@ from blixard.model.replicated.boot_traces import CHUNKS_MAX, RUNS_MAX, ChunkRuns
 
 
 class TraceRecorder:
-    """Builds a boot trace, and stops growing at the limits of a trace. Not thread-safe."""
+    """Builds a boot trace: the chunks that a guest reads, in order.
+
+    Reads are ignored once the trace has reached its size limits. Not thread-safe.
+    """
 
     def __init__(self) -> None:
         self._seen: set[int] = set()

@@ -52,8 +52,8 @@ class Contacts:
     :param holders: the nodes that have the complete image.
     :param others: the nodes that are also fetching the image, most preferred first.
     :param distant: the nodes in other regions.
-    :param distant_from: the time before which those nodes are not dialled. A node that does not
-        need them yet leaves their limited capacity to the nodes that do.
+    :param distant_from: the time before which those nodes are not dialled. The delay leaves the
+        limited capacity of the distant nodes to the nodes that need it first.
     """
 
     def __init__(
@@ -69,8 +69,8 @@ class Contacts:
         self._sequence = itertools.count()
         self._distant = distant
         self._distant_from = distant_from
-        # By whether the nodes are holders and whether they are distant. Distant nodes have their
-        # own limits, so that they never take the place of a nearby node that answers late.
+        # The key is (has the complete image, is in another region). Distant nodes have their own
+        # limits, so that they never take the place of a nearby node that answers late.
         self._groups = {
             (True, False): _Group(HOLDER_LINKS_MAX),
             (False, False): _Group(OTHER_LINKS_MAX),
@@ -89,8 +89,9 @@ class Contacts:
         importing = importers(node, order) if distant else [node]
 
         def rank(peer: str) -> tuple[bool, bytes]:
-            # Importers must see each other's claims. Each node prefers different distant nodes,
-            # which spreads the links over a region.
+            # Prefer the nodes of this region that fetch from other regions, because they must tell
+            # each other which pieces they have requested. Each node ranks the distant nodes
+            # differently, which spreads the connections over the nodes of the other region.
             spread = blake2s(f"{node}/{peer}".encode()).digest() if peer in distant else b""
             return peer not in importing, spread
 

@@ -1,18 +1,20 @@
 """Decides which single chunks to request for guests that read an incoming image. No I/O.
 
-`blixard.images.swarm.planner` fills the image in pieces of up to 1 MiB. A boot reads a few percent
-of an image in small, scattered ranges, so whole pieces would more than double the data that a guest
-waits for. This planner requests chunks instead, in this order:
+`blixard.images.swarm.planner` fetches the complete image in the background, in pieces of up to 1
+MiB. That background transfer is called the *fill*. A boot reads a few percent of an image in small,
+scattered ranges, so whole pieces would more than double the data that a guest waits for. This
+planner requests chunks instead, in this order:
 
 1. Chunks that a read is waiting for.
 2. Chunks that follow a read (read-ahead).
-3. The chunks of the image's boot trace, which `blixard.images.swarm.trace_sharing` divides among
-   the nodes that boot at the same time.
+3. The chunks of the image's boot trace (the chunks that an earlier boot has read), which
+   `blixard.images.swarm.trace_sharing` divides among the nodes that boot at the same time.
 
-All of these requests are sent as urgent, because a neighbour delays every other request for a while
-after an urgent one. The fill pauses meanwhile, because an urgent chunk cannot overtake data that is
-already in a socket. While a guest follows the boot trace, the fill only trickles, because
-compressing and verifying it would take CPU time from the boot.
+All of these requests are sent as urgent, because a neighbour (a peer that this node fetches from)
+delays every other request for a while after an urgent request. The fill pauses meanwhile, because
+an urgent chunk cannot overtake data that is already in a socket. While a guest follows the boot
+trace, the fill is throttled, because compressing and verifying the fill's data would take CPU time
+from the boot.
 """
 
 from __future__ import annotations
@@ -28,11 +30,17 @@ from blixard.images.swarm.planner import NeighbourState
 from blixard.images.swarm.trace_sharing import TraceSharing
 
 AWAITED_CHUNKS_MAX = 256
-"""No further chunk that a read awaits is requested while this many chunks are outstanding."""
+"""Requests for blocked reads are sent only while fewer than this many chunks are outstanding."""
 PREFETCH_CHUNKS_MAX = 16
-"""The same for read-ahead and the boot trace. A read may have to wait behind these chunks."""
+"""The limit on outstanding chunks when requesting read-ahead or the boot trace.
+
+The limit is low, because a guest's read may have to wait behind these chunks.
+"""
 TRACE_LOOKAHEAD_CHUNKS = 256
-"""How many chunks of the trace that are left to other nodes a node skips to find its own."""
+"""How many chunks of the boot trace this node may skip to find a chunk to request.
+
+A chunk is skipped, for example, if another node is expected to fetch it.
+"""
 READ_AHEAD_CHUNKS_MIN = 2
 READ_AHEAD_CHUNKS_MAX = 32
 """Read-ahead grows with the length of a sequential read, up to this many chunks."""
@@ -42,11 +50,17 @@ FILL_PAUSE_SECONDS = 2.0
 """The fill pauses for this long after a guest has last needed a missing chunk."""
 BOOTED_FRACTION = 0.9
 BOOT_IDLE_SECONDS = 20.0
-"""A boot is over when it has read `BOOTED_FRACTION` of the trace, or none of it for this long."""
+"""A boot counts as finished once the guest has read no new chunk of the trace for this long.
+
+A boot also counts as finished once the guest has read `BOOTED_FRACTION` of the trace.
+"""
 TRICKLE_SECONDS = 2.0
 """During a boot, pieces are requested at this interval, so that the transfer shows progress."""
 FILL_PRIORITY_SECONDS = 120.0
-"""The fill yields only this long after the first read, so that no guest can starve the fill."""
+"""Guest reads have priority over the fill only for this long after the first read.
+
+Without the limit, a guest could starve the fill.
+"""
 
 
 class ChunkRequest(NamedTuple):
@@ -173,7 +187,8 @@ class DemandPlanner:
                 break
             if chunk not in expected:
                 request(chunk, is_awaited=True)
-        # Refill a half-empty window, because requests for several chunks of a piece cost less CPU.
+        # Wait until at most half of `PREFETCH_CHUNKS_MAX` chunks are outstanding. One request can
+        # then cover several chunks of a piece, which costs less CPU time.
         queues = (self._read_ahead, self._trace) if len(expected) <= PREFETCH_CHUNKS_MAX / 2 else ()
         for queue in queues:
             skipped: list[int] = []
@@ -207,7 +222,8 @@ class DemandPlanner:
     ) -> str | None:
         """Return the best neighbour that has a chunk and has not been asked for it, or None."""
         piece = chunk // self._layout.chunks_per_piece
-        # A super-seeding neighbour announces few pieces, but serves any piece on request.
+        # A super-seeding neighbour has the complete image. It announces few pieces, but serves any
+        # piece on request.
         candidates = [
             node
             for node, neighbour in neighbours.items()
@@ -225,7 +241,7 @@ class DemandPlanner:
                 node in silent or neighbours[node].is_unresponsive,
                 neighbours[node].is_distant,
                 len(self._outstanding.get(node, ())),
-                neighbours[node].is_holder,  # holders are the bottleneck of a swarm
+                neighbours[node].is_holder,  # nodes with the complete image are the bottleneck
             ),
             default=None,
         )

@@ -47,7 +47,10 @@ time.
 STALL_SECONDS = 15.0
 """A neighbour that leaves requests unanswered for this long is disconnected."""
 DISTANT_STALL_SECONDS = 180.0
-"""The same for another region. Many connections share that link, so a piece may take minutes."""
+"""Replaces `STALL_SECONDS` for a neighbour in another region.
+
+Many connections share the network link between two regions, so a piece may take minutes.
+"""
 MANIFEST_SECONDS = 5.0
 """How long to wait for a holder's manifest before asking the other fetching nodes."""
 _STALLED_MESSAGE = "the peer sent nothing for {:g} s"
@@ -88,7 +91,7 @@ class ImageFetch:
         self._manifest_request: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
         self._has_other_fetchers = any(peer != node for peer in order.others)
-        # By node name, the reason why this node closed the link.
+        # The reason why this node closed a link, keyed by the neighbour's name.
         self._disconnect_reasons: dict[str, str] = {}
         self._peer_threads: list[threading.Thread] = []  # excludes threads that are still dialling
         self._manifest_lock = threading.Lock()  # held by the thread that receives the manifest

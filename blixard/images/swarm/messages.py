@@ -32,8 +32,8 @@ class Locality(IntEnum):
     """The location of the fetching side, relative to the serving side."""
 
     NEARBY = 0  # in the same region
-    DISTANT = 1  # in another region, where it divides the work with other nodes
-    DISTANT_ALONE = 2  # in another region, where no other node takes part
+    DISTANT = 1  # in another region, whose nodes divide the pieces among themselves
+    DISTANT_ALONE = 2  # in another region, where no other node fetches the image
 
 
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):

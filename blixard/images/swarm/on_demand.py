@@ -20,7 +20,7 @@ class OnDemand:
 
     `planner` may be used only while holding `changed`.
 
-    :param changed: the fetch's condition, which guards `fill`, `sharing` and `links`.
+    :param changed: the fetch's condition variable, which guards `fill`, `sharing` and `links`.
     :param fill: the fetch's planner, which knows the pieces that each neighbour has.
     :param links: the fetch's links, by neighbour.
     """
@@ -81,7 +81,8 @@ class OnDemand:
         with self._changed:
             now = time.monotonic()
             self.planner.record_answer(node, now)
-            # The fill's pieces are announced as pieces.
+            # Announce single chunks only if they may have been fetched for a guest. The complete
+            # pieces of the background transfer are announced separately.
             if self.planner.pauses_fill(now) or self._intake.missing_chunks(piece):
                 self._intake.shared.add_chunks(piece, chunks)
             self._changed.notify_all()

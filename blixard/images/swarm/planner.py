@@ -281,7 +281,8 @@ class RequestPlanner:
         if own := unrequested & self.region.own_share:
             return self._choose(own, free_slots, SPREAD_PIECES)
         # Several nodes may take over another node's share at once. Choosing from the entire image
-        # makes it unlikely that two of them choose the same piece before they see the claims.
+        # makes it unlikely that two of them choose the same piece before they learn of each other's
+        # requests.
         return self._choose(unrequested, free_slots, unrequested.bit_length())
 
     def _choose(self, unrequested: int, free_slots: int, spread: int) -> list[int]:

@@ -1,12 +1,14 @@
-"""Decides which pieces a node may fetch from other regions, so that each crosses once. No I/O.
+"""Decides which pieces a node may fetch from other regions. No I/O.
+
+The goal is that each piece is transferred into a region only once.
 
 A piece is the unit of transfer, and sets of pieces are integer bit masks. A *distant* node is in
 another region, and a *nearby* node is in this node's region. A holder has the complete image.
 
 A node that requests a piece from a distant node *claims* the piece: it tells the nearby nodes,
 which then wait for the piece instead of fetching it too. Each node starts with its own share of the
-pieces, so that claims rarely collide. It then continues with any unclaimed piece. The share of a
-slow, late or failed node is therefore taken over without any election.
+pieces, so that claims rarely collide. The node then continues with any unclaimed piece. The share
+of a slow, late or failed node is therefore taken over without any election.
 """
 
 from __future__ import annotations
@@ -25,19 +27,20 @@ CLAIM_LATENCY_FACTOR = 3.0
 Claims expire because the claiming node may have failed.
 """
 SUPPLIER_SECONDS = 5.0
-"""How long a node relies on its suppliers while nothing arrives from its region.
+"""How long a node waits for data from nearby nodes before it fetches from other regions itself.
 
-This exceeds the longest pause of a super-seeding holder; see `blixard.images.swarm.offers`.
+This time exceeds the longest pause of a super-seeding holder; see `blixard.images.swarm.offers`.
 """
 IMPORTERS_MAX = 8
-"""The number of nodes in a region that get a share.
+"""The maximum number of nodes in a region that get a share of the pieces.
 
-A node sees only the claims of the nodes that it is connected to, and those are limited in number.
+These nodes must see each other's claims. A node sees only the claims of the nodes that it is
+connected to, and the number of its connections is limited.
 """
 
 
 def locality_of(server: str, order: FetchOrder) -> Locality:
-    """Return where the node that has `order` is, relative to the node `server`."""
+    """Return the location of the node that executes `order`, relative to the node `server`."""
     if server not in order.distant:
         return Locality.NEARBY
     return Locality.DISTANT if order.near else Locality.DISTANT_ALONE

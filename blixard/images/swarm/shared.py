@@ -22,7 +22,9 @@ READERS_MAX = 24
 ANNOUNCED_PIECES_MAX = 10_000
 """The maximum number of pieces announced in one message."""
 SUPER_SEEDED = (Locality.NEARBY, Locality.DISTANT_ALONE)
-"""The groups of readers that a complete image is super-seeded to.
+"""The groups of readers to which a complete image is super-seeded.
+
+Super-seeding offers each piece to only one reader of a group, which passes the piece on.
 
 The groups are separate, because nearby readers do not fetch pieces back from other regions. The
 remaining readers see all pieces, and divide them among the nodes of their region.
@@ -46,8 +48,9 @@ class SharedImage:
         self._present = Bitmap.full(self.pieces.count) if is_complete else Bitmap(self.pieces.count)
         self._arrived: list[int] = []  # pieces in order of arrival; append-only
         self._claimed: list[int] = []  # pieces requested from other regions; append-only
-        self._chunk_masks: dict[int, int] = {}  # by piece, the chunks fetched for a guest
-        self._chunk_arrivals: list[tuple[int, int]] = []  # the same in order; append-only
+        self._chunk_masks: dict[int, int] = {}  # piece -> mask of the chunks fetched for a guest
+        # (piece, chunk mask) pairs in order of arrival; append-only.
+        self._chunk_arrivals: list[tuple[int, int]] = []
         self._announced = 0
         self._nodes: list[str] = []  # every node that has asked for the image, in order
         self._wakeups: dict[str, Callable[[], None]] = {}
@@ -98,7 +101,10 @@ class SharedImage:
         return piece in self._present
 
     def announce(self) -> None:
-        """Wake the serving threads if there is news. Call this a few times per second."""
+        """Wake the serving threads if they have anything to announce.
+
+        Call this a few times per second.
+        """
         count = len(self._arrived) + len(self._claimed) + len(self._chunk_arrivals)
         if self._announced == count:
             return

@@ -1,10 +1,11 @@
 """Divides a boot trace among the nodes that boot an image at the same time. No I/O.
 
-Without this, each node would fetch the same chunks from a holder (a node that has the complete
-image), and would get only a fraction of the holder's bandwidth. Instead, each piece is assigned to
-one node by rendezvous hashing. That node fetches the piece's traced chunks from a holder, and the
-other nodes fetch them from that node. The nodes need not agree on who takes part: a disagreement
-only causes a duplicate request or a short delay.
+A boot trace lists the chunks that a guest reads while it boots. If the trace were not divided, each
+node would fetch the same chunks from a holder (a node that has the complete image), and would get
+only a fraction of the holder's bandwidth. Instead, each piece is assigned to one node by rendezvous
+hashing. That node fetches the piece's traced chunks from a holder, and the other nodes fetch them
+from that node. The nodes need not agree on which nodes take part, because a disagreement only
+causes a duplicate request or a short delay.
 """
 
 from __future__ import annotations
@@ -16,11 +17,14 @@ from hashlib import blake2s
 from blixard.images.swarm.pieces import PieceLayout
 
 WAIT_SECONDS = 2.0
-"""How long a chunk is left to another node, and how long a node takes part after its last news."""
+"""How long this node waits for another node to fetch a chunk that is assigned to that node.
+
+Pieces are assigned only to nodes that have announced chunks within this time.
+"""
 
 
 class TraceSharing:
-    """The chunks that neighbours have of incomplete pieces. Times are monotonic seconds.
+    """Tracks which chunks of incomplete pieces each peer has. Times are monotonic seconds.
 
     :param node: this node's name.
     """
@@ -33,7 +37,7 @@ class TraceSharing:
         self._deferred_at: dict[int, float] = {}
 
     def record_offer(self, node: str, offers: Iterable[tuple[int, int]], now: float) -> None:
-        """Record that a nearby neighbour has these pairs of a piece and a chunk mask."""
+        """Record the chunks that a peer in this region has, as (piece, chunk mask) pairs."""
         known = self._chunks.setdefault(node, {})
         for piece, chunks in offers:
             if 0 <= piece < self._layout.count:

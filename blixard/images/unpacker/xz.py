@@ -36,7 +36,7 @@ _OPTIONS = (
 
 
 class _CrashError(lzma.LZMAError):
-    """The program has crashed, which does not show that the file is damaged."""
+    """The xz program has crashed. A crash does not prove that the file is damaged."""
 
 
 def is_available() -> bool:
@@ -64,7 +64,8 @@ def decompress(fd: int, piece_bytes: int) -> Generator[bytes, None, None]:
                 yielded_bytes += len(piece)
                 yield piece
     except _CrashError:
-        # The multi-threaded decoder of xz 5.4.1 can crash on a valid file, so use the other one.
+        # The multi-threaded decoder of xz 5.4.1 can crash on a valid file, so retry with the
+        # single-threaded decoder.
         with closing(_run(fd, piece_bytes, threads=1)) as pieces:
             for piece in pieces:
                 if len(piece) > yielded_bytes:
