@@ -14,7 +14,7 @@ from blixard.model.cluster import Role
 from blixard.security.cedar_text import PolicyText
 
 _SESSION_KINDS = ("link", "oidc")
-"""The kinds of caller whose names are not known before they sign in."""
+"""The kinds of caller whose names become known only at sign-in."""
 _CALLER_KINDS = ("token", "certificate", *_SESSION_KINDS)
 """The kinds of caller to which policies apply."""
 _ATTRIBUTE_VALUES = {"role": tuple(role.value for role in Role), "kind": _CALLER_KINDS}

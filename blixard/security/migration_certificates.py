@@ -1,8 +1,9 @@
 """Issues the certificates for one attempt at a live migration over QEMU's native TLS.
 
-QEMU accepts every client certificate that its CA has signed, and libvirt cannot restrict that to a
-name. Each attempt therefore gets a CA of its own, which signs two certificates. The CA's key is
-then discarded. No other part of the cluster accepts these certificates.
+QEMU accepts every client certificate that the configured CA has signed, and libvirt cannot make
+QEMU require a particular client name. Each attempt therefore gets a CA of its own, which signs two
+certificates. The CA's key is then discarded. No other part of the cluster accepts these
+certificates.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ VALIDITY = timedelta(days=7)
 """How long the certificates are valid, before and after they are issued.
 
 QEMU opens the connection for the memory only after the disks are copied, which can take days, and
-the two hosts' clocks can differ. In practice the certificates end with the attempt, because only
-its two QEMU processes trust the CA.
+the two hosts' clocks can differ. In practice the certificates are useless after the attempt,
+because only the attempt's two QEMU processes trust the CA.
 """
 
 

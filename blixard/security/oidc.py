@@ -1,6 +1,7 @@
 """The checks of OpenID Connect's authorization code flow. Does no I/O.
 
-joserfc verifies the ID token. It is imported on first use, because most nodes never need it.
+joserfc verifies the ID token. The library is imported on first use, because most nodes never need
+it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from blixard.model.errors import BlixardError, Code, Reason, invalid
 CLOCK_TOLERANCE_SECONDS = 60
 USER_NAME_MAX = 128
 
-# Only algorithms with public keys. "none" and the algorithms with shared secrets are left out.
+# Only public-key algorithms are accepted, not "none" or algorithms with a shared secret.
 _ALGORITHMS = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     *("ES256", "ES384", "ES512", "EdDSA", "Ed25519"),
@@ -46,7 +47,8 @@ class Attempt:
     """One sign-in attempt, whose values all derive from a secret that only the browser's tab keeps.
 
     A node therefore stores nothing for an unauthenticated visitor, and any node can finish the
-    attempt. A response that is planted in another browser fails there, because the secret differs.
+    attempt. If an attacker injects the provider's response into another browser, the sign-in fails,
+    because that browser has a different secret.
     """
 
     secret: str = field(repr=False)
@@ -155,7 +157,7 @@ def claim(claims: Mapping[str, Any], name: str) -> Any:
 
 
 def user_of(claims: Mapping[str, Any], *, user_claim: str, groups_claim: str) -> User:
-    """Return the user that verified claims describe.
+    """Return the user described by the claims, which must already be verified.
 
     :raises BlixardError: UNAUTHENTICATED if the claims give no usable name.
     """
@@ -165,7 +167,8 @@ def user_of(claims: Mapping[str, Any], *, user_claim: str, groups_claim: str) ->
             f"the identity provider sent no usable claim {user_claim!r}: check the settings "
             "oidc.user_claim and oidc.scopes"
         )
-    # Policies and the audit log rely on the name, so a user must not be able to choose it.
+    # Reject an unverified email address. Policies and the audit log rely on the user's name, so
+    # users must not be able to choose their names freely.
     if user_claim == "email" and claims.get("email_verified") in (False, "false"):
         raise response_error(f"the identity provider has not verified the address {name}")
     listed = groups if isinstance(groups, list) else [groups]

@@ -72,7 +72,7 @@ def ensure_peer_key(directory: Path) -> PeerKey:
 
 
 def host_peer_key(data_dir: Path) -> PeerKey:
-    """Return the node's peer key, or reserve one if the node has never started. Blocking.
+    """Return the node's peer key. If the node has never started, create the key early. Blocking.
 
     A relay's operator can therefore admit the peer ID before the host joins a cluster.
 
@@ -92,7 +92,7 @@ def reserve_current_key(data_dir: Path) -> None:
 
 
 def adopt_reserved_key(directory: Path) -> None:
-    """Move a reserved key into the key directory, unless that has a peer key already. Blocking.
+    """Move a reserved key into the key directory, unless the directory has a peer key. Blocking.
 
     :raises OSError: if a file operation fails.
     """

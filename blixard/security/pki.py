@@ -40,7 +40,7 @@ NODE_FILE = "node.pem"
 
 
 class _NodeFile(msgspec.Struct, frozen=True):
-    """The content of ``node.pem``. `chain` are the certificates after the node's own."""
+    """The content of ``node.pem``. `chain` holds the certificates after the node's certificate."""
 
     certificate: x509.Certificate
     key: PrivateKey

@@ -1,4 +1,4 @@
-"""Reads an audit chain from its end, so that the newest records cost no scan of the whole chain."""
+"""Reads the hash-chained audit log backwards, to find the newest records without a full scan."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ def read_backwards(
 ) -> Iterator[AuditEvent]:
     """Yield the records of a chain, newest first. Blocking.
 
-    :param select: skips the lines for which it returns false, which is much faster than decoding.
+    :param select: returns false for each line to skip. Skipping a line is much faster than
+        decoding.
     :raises BrokenChain: if a record does not match its own hash, or the hash in the next record.
         Skipped lines are not verified.
     """
