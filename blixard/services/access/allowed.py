@@ -1,4 +1,4 @@
-"""Tells callers who they are and what they may do, so that no client has to copy the rules."""
+"""Reports a caller's identity and permissions, so that clients need no authorization rules."""
 
 from __future__ import annotations
 

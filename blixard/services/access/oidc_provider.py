@@ -1,4 +1,4 @@
-"""Talks to the OpenID Connect provider: discovery, the code exchange, its keys and user info.
+"""Calls the OpenID Connect provider for discovery, the code exchange, signing keys and user info.
 
 `blixard.security.oidc` checks the answers. The provider is contacted only during a sign-in, so a
 provider that is down affects neither the node nor existing sessions.
@@ -85,7 +85,8 @@ class OidcProvider:
         tokens = await self._exchange(metadata, attempt, code, redirect_uri)
         claims = await self._verify(metadata, attempt, str(tokens.get("id_token", "")))
         wanted = (settings.user_claim, settings.groups_claim)
-        # Some providers put only the subject into the ID token.
+        # Ask the user info endpoint for missing claims, because some providers put only the subject
+        # into the ID token.
         if metadata.userinfo_endpoint and any(oidc.claim(claims, name) is None for name in wanted):
             claims = {**await self._user_info(metadata, tokens, claims["sub"]), **claims}
         return oidc.user_of(
@@ -106,7 +107,8 @@ class OidcProvider:
             )
         endpoints = (metadata.authorization_endpoint, metadata.token_endpoint, metadata.jwks_uri)
         for endpoint in (*endpoints, metadata.userinfo_endpoint or issuer):
-            # Only a provider on this host may direct the node to plain HTTP on this host.
+            # Allow a plain HTTP endpoint on the loopback address only if the provider itself runs
+            # there. A remote provider must not direct this node to a local service.
             if not is_secure_url(endpoint, allow_loopback=issuer.startswith("http:")):
                 raise _settings_error(
                     f"the identity provider's endpoint {endpoint[:200]!r} is not an https URL"

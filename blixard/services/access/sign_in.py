@@ -1,7 +1,10 @@
-"""Signs browsers in and out: trades a link's code or an OIDC response for a session token.
+"""Signs browsers in and out.
+
+A sign-in exchanges the code of a sign-in link, or an OIDC response, for a session token.
 
 These calls have no authenticated caller, so they bypass the request pipeline. The HTTP transport
-serves them under ``/session/``. They propose their commands from the node that receives them.
+serves them under ``/session/``. The node that receives a call proposes the command itself, and does
+not forward the call.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ class SignIn:
         return "" if self._provider is None else self._provider.settings.label
 
     async def redeem_link(self, code: str, address: str) -> NewSession:
-        """Trade the code of a sign-in link for a session.
+        """Exchange the code of a sign-in link for a session.
 
         :raises BlixardError: UNAUTHENTICATED if the code is unknown, expired or used.
         """
@@ -100,7 +103,7 @@ class SignIn:
         return NewSession(token=text, name=link.name, expires_at_ms=expires_at_ms)
 
     async def start_oidc(self, redirect_uri: str, address: str) -> tuple[str, str]:
-        """Return the provider's sign-in URL, and the secret that the browser keeps meanwhile."""
+        """Return the provider's sign-in URL, and the secret that `finish_oidc` requires."""
         async with self._attempt(address, CreateSession):
             oidc.check_redirect_uri(redirect_uri)
             attempt = oidc.Attempt.new(self._node_ctx.random)
@@ -110,7 +113,7 @@ class SignIn:
     async def finish_oidc(
         self, secret: str, redirect_uri: str, query: str, address: str
     ) -> NewSession:
-        """Trade the provider's response for a session.
+        """Exchange the provider's response for a session.
 
         :param query: the query string with which the provider sent the browser back.
         :raises BlixardError: UNAUTHENTICATED if the response is invalid; PERMISSION_DENIED if no
@@ -144,7 +147,11 @@ class SignIn:
         return self._provider
 
     def _finish_once(self, state: str) -> None:
-        """Refuse a replayed response. On another node, the provider refuses the used code."""
+        """Refuse a response of the provider that this node has already processed.
+
+        A replay on another node fails too, because the provider accepts each authorization code
+        only once.
+        """
         if state in self._finished_states:
             raise oidc.response_error("this response of the identity provider was already used")
         self._finished_states[state] = None
@@ -181,7 +188,7 @@ class SignIn:
 
     @asynccontextmanager
     async def _attempt(self, address: str, command: type[Value]) -> AsyncIterator[None]:
-        """Count a sign-in attempt against its address unless it succeeds, and audit a failure."""
+        """Count a failed sign-in against its IP address's rate limit, and audit the failure."""
         # Charge first and refund later, so that concurrent attempts cannot exceed the limit.
         source = Principal(kind="token", name=_network_of(address), role=None)
         try:
@@ -265,7 +272,10 @@ def _used_link_error(link: TokenRecord) -> BlixardError:
 
 
 def _network_of(address: str) -> str:
-    """Return an IPv4 address, or the /64 of an IPv6 address, all of which one host can use."""
+    """Return the key for the rate limit: an IPv4 address, or the /64 prefix of an IPv6 address.
+
+    The prefix is used because a single host can send from every address in its /64.
+    """
     if ":" not in address:
         return address or "the Unix socket"
     if address.startswith("::ffff:"):

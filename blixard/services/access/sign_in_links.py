@@ -20,7 +20,11 @@ from blixard.state.cluster import ClusterState
 async def create_sign_in_link(
     ctx: CallContext, request: r.CreateSignInLinkRequest
 ) -> r.CreateSignInLinkReply:
-    """Record a link. It runs on the receiving node, which alone knows the caller's token ID."""
+    """Record a sign-in link.
+
+    The call is not forwarded, because only the node that receives the call knows the caller's token
+    ID.
+    """
     now_ms = ctx.node_ctx.now_ms()
 
     def decide(state: ClusterState) -> Decision:
@@ -30,7 +34,8 @@ async def create_sign_in_link(
 
     await ctx.commit(decide)
     link = ctx.node_ctx.state.tokens.get(request.id)
-    if link is None or link.session is UNSET:  # a late retry of the request
+    # The request was retried after the link's record had been removed.
+    if link is None or link.session is UNSET:
         raise BlixardError(Code.NOT_FOUND, "the sign-in link has expired: create a new link")
     urls = ctx.node_ctx.cluster_ports.ui_urls()
     return r.CreateSignInLinkReply(session=_view(link), node_url=urls.node, public_url=urls.public)
@@ -56,7 +61,8 @@ def new_link(
 ) -> TokenRecord:
     """Return the record of a link that has at most the caller's access. Does no I/O.
 
-    The session keeps the caller's name, so the caller's policies and rate limit apply to it.
+    The session keeps the caller's name, so the caller's policies and rate limit apply to the
+    session.
 
     :raises BlixardError: PERMISSION_DENIED or FAILED_PRECONDITION.
     """
@@ -85,7 +91,8 @@ def new_link(
         tenants=tenants or UNSET,
         delegated=caller.delegated or UNSET,
         session=SessionRecord(
-            # Never "unix": policies do not apply to that kind, and it has extra permissions.
+            # A session never has the principal kind "unix", because that kind is exempt from
+            # policies and has extra permissions.
             kind=caller.kind if caller.kind in ("token", "certificate") else "link",
             parent=caller.token,
             code_sha256=request.secret_sha256,
@@ -94,7 +101,7 @@ def new_link(
 
 
 def within_lifetime_of(parent: TokenRecord | None, expires_at_ms: int) -> int:
-    """Return the expiry, or that of the parent token if the parent expires earlier."""
+    """Return the given expiry, or the parent token's expiry if the parent expires earlier."""
     if parent is None or not parent.expires_at_ms:
         return expires_at_ms
     return min(expires_at_ms, parent.expires_at_ms)
@@ -120,10 +127,11 @@ def _check_not_wider(caller: Principal, role: Role, tenants: tuple[str, ...]) ->
 def _check_policies_unaffected(
     state: ClusterState, caller: Principal, role: Role, tenants: tuple[str, ...]
 ) -> None:
-    """Refuse to narrow an attribute of the caller if a policy may depend on the attribute.
+    """Refuse a link with a lower role or fewer tenants if the change may affect a policy.
 
-    A `forbid` for operators would not apply to the operator's session with the role viewer. A
-    `permit` for the caller's name would give that session more than a viewer's access.
+    For example, an operator creates a link with the role viewer. A `forbid` policy for operators
+    would not apply to that session. A `permit` policy for the caller's name would still apply, and
+    would give the session more than a viewer's access.
     """
     for attribute, narrowed in (
         ("role", role != caller.role),

@@ -31,7 +31,7 @@ name of the command that blixardd committed.
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
 LIMIT_MAX = 10_000
 NEWEST_FIRST_LIMIT = 1000
-"""The default limit with `newest_first`, for which the result is collected in memory."""
+"""The default limit for `newest_first`, needed because the result is collected in memory."""
 
 _VM_PREFIX = "vm/"
 _NAME_PREFIX = "name="

@@ -97,9 +97,11 @@ def _matching_events(
 ) -> Iterator[AuditEvent | None]:
     """Yield the events to list, and None for each skipped event. Blocking.
 
-    Skipped events fill a batch too, so that a cancelled call does not read the rest of the log.
+    The caller reads in batches and can be cancelled only between batches. Each None counts toward a
+    batch, so that a cancelled call does not read the rest of the log.
     """
-    # A VM's names can be followed only forwards, and an index is found only forwards.
+    # The filters `vm` and `from_index` need a forward read: `vm` follows a VM's renames in order,
+    # and `from_index` reads on from a position in the log.
     reads_backwards = request.newest_first and not request.vm and not request.from_index
     limit = limit_of(request)
 

@@ -21,7 +21,10 @@ DEFAULT_LIMIT = 100
 
 
 async def list_vm_events(ctx: CallContext, request: r.ListVmEventsRequest) -> r.ListVmEventsReply:
-    """Return the VM's changes, newest first. A tenant sees none from before the VM was its own."""
+    """Return the VM's changes, newest first.
+
+    A tenant does not see the changes from before that tenant owned the VM.
+    """
     check_may_see_vm(ctx, request.name)
     audit, vm = ctx.node_ctx.audit, ctx.node_ctx.vm(request.name)
 
@@ -41,7 +44,8 @@ async def list_vm_events(ctx: CallContext, request: r.ListVmEventsRequest) -> r.
 def _changes_of(audit: AuditTrail, vm: VmRecord) -> Iterator[AuditEvent]:
     """Yield a VM's changes back to its creation, following its renames. Blocking.
 
-    Records name a VM and do not have its UUID, and another VM may have had the name before.
+    Audit records contain a VM's name but not its UUID. The search stops at the creation, because
+    older records with the same name belong to another VM.
     """
     name = vm.name
     name_bytes = f'{name}"'.encode()

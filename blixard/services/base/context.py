@@ -85,7 +85,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         self.authorizer.reauthorize(self.node_ctx, self.call)
 
     def denial(self, method: Method, request: Value) -> BlixardError | None:
-        """Return the error with which another call of this caller would be denied, or None.
+        """Return the error that would deny this caller another call, or None if it is allowed.
 
         The other call is not made, and a denial is not recorded in the audit log.
         """

@@ -68,7 +68,7 @@ class NodeContext:
     image_ports: ImagePorts
     backup_ports: BackupPorts
     guest_ports: Callable[[], GuestPorts]
-    """A function, because a starting node has no hypervisor yet. It then raises UNAVAILABLE."""
+    """Returns the guest ports. Raises UNAVAILABLE while a starting node has no hypervisor yet."""
 
     @property
     def state(self) -> ClusterState:

@@ -65,7 +65,7 @@ class PeerConnections(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class UiUrls:
-    """Where browsers reach the web UI: at this node's own address, and at the setting ui.url."""
+    """The URLs of the web UI: this node's own URL, and the value of the setting ``ui.url``."""
 
     node: str = ""
     public: str = ""

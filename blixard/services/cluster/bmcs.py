@@ -1,4 +1,4 @@
-"""Implements the methods that manage the BMCs of nodes."""
+"""Implements the methods that manage the nodes' BMCs (baseboard management controllers)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NEW_PASSWORD = b"password"
 
 
 async def set_node_bmc(ctx: CallContext, request: r.SetNodeBmcRequest) -> r.NodeBmcReply:
-    """Set a node's BMC. The check follows in the background."""
+    """Set a node's BMC. A control loop verifies the BMC after the call has returned."""
     secrets = ctx.node_ctx.secrets
 
     def decide(state: ClusterState) -> Decision:
@@ -32,7 +32,8 @@ async def set_node_bmc(ctx: CallContext, request: r.SetNodeBmcRequest) -> r.Node
         ):
             password = old.password
         else:
-            # Otherwise a caller could have the stored password sent to a server of their own.
+            # Changed settings require the password again. Otherwise a caller could change the BMC's
+            # address, and receive the stored password on the caller's own server.
             raise invalid("password", "missing: required for a new BMC and for changed settings")
         is_new_password = old is None or old.password.fingerprint != password.fingerprint
         if old and not is_new_password and old.settings == request.settings:
@@ -96,7 +97,7 @@ async def list_node_bmcs(ctx: CallContext, request: r.ListNodeBmcsRequest) -> r.
 async def get_hardware_ids(
     ctx: CallContext, request: r.GetHardwareIdsRequest
 ) -> r.GetHardwareIdsReply:
-    """Return this host's UUID and serial number to the node that checks its BMC."""
+    """Return this host's UUID and serial number to the node that verifies this host's BMC."""
     configured = ctx.node_ctx.cluster_ports.hardware_id
     return r.GetHardwareIdsReply(ids=await in_thread(partial(host_ids, configured)))
 

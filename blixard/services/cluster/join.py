@@ -242,7 +242,7 @@ def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> str:
 def _member_paths(
     state: ClusterState, request: r.JoinClusterRequest, peer_id: str
 ) -> MemberPaths | UnsetType:
-    """Return the paths for a new member's record.
+    """Return the peer ID and the relays to store in a new member's record.
 
     :raises BlixardError: ALREADY_EXISTS if another member has the same peer ID.
     """

@@ -1,4 +1,7 @@
-"""Decides which calls a witness runs itself. A witness forwards calls like any other node."""
+"""Decides which calls a witness runs itself. A witness forwards calls like any other node.
+
+A witness is a Raft voter that runs no VMs and holds no cluster keys.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,9 @@ def check_runs_on_witness(state: ClusterState, node: str, method: Method) -> Non
     if method.effect is Effect.LOCAL and (
         method.resource not in _DATA_RESOURCES or method.where is Routing.VM_NODE
     ):
-        return  # A call for a VM's node runs here only to report that the VM does not exist.
+        # A witness has no VMs, so a call that is routed to a VM's node runs here only to report
+        # that the VM does not exist.
+        return
     if len(state.members) <= 1:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -1,4 +1,4 @@
-"""Reports the state of high availability, simulates the loss of hosts, and arms the cluster."""
+"""Reports high availability status, simulates host failures, and switches failover on or off."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ async def get_ha_status(ctx: CallContext, request: r.GetHaStatusRequest) -> r.Ha
 
 
 async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaStatusReply:
-    """Arm or disarm the cluster. The nodes then arm or disarm their VMs."""
+    """Enable (arm) or disable (disarm) automatic failover for the cluster.
+
+    Each node then applies the change to its VMs.
+    """
 
     def decide(state: ClusterState) -> Decision:
         is_done = state.ha_disarmed is request.disarm

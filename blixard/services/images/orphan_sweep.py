@@ -21,7 +21,10 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 CATCH_UP_SECONDS = 2.0
-"""How long a sweep waits for the newest state. The daemon's start and new imports wait with it."""
+"""How long a sweep waits for the newest state.
+
+The daemon's startup and new imports are blocked during that wait.
+"""
 
 
 class ImportTracker:

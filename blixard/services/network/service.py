@@ -84,7 +84,7 @@ def _merged(state: ClusterState, request: r.SetNetworkRequest, old: NetworkSpec)
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
     spec = replace(old, **given)
     if spec.bridge and "mtu" not in given:
-        spec = replace(spec, mtu=0)  # the MTU of a former VXLAN network
+        spec = replace(spec, mtu=0)  # discard the MTU that remains if this was a VXLAN network
     check_combination(spec)
     return replace(
         spec,

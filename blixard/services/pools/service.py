@@ -91,7 +91,8 @@ async def _change(
 async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
     pending, new = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}, ctx.node_ctx.state.pools.get(name)
     if old and new and new.spec.plain_directory and not old.spec.plain_directory:
-        # The recorded problems date from the time when the pool needed a mount.
+        # The nodes reported these problems while the pool still required a mount, so wait for new
+        # reports.
         pending.update(report.problem for report in old.reports.values() if report.problem)
     with suppress(TimeoutError):
         async with asyncio.timeout(EXAMINE_SECONDS):

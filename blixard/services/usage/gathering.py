@@ -1,4 +1,4 @@
-"""Asks several nodes for their usage at once, and shares their answers between callers."""
+"""Queries several nodes for their resource usage, and caches the replies for all callers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ ReplyT = TypeVar("ReplyT", bound=Value)
 PEER_TIMEOUT_SECONDS = 3.0
 CACHED_ANSWERS_MAX = 4096
 _SAMPLING_MS = 1000
-"""The time that all nodes get to take their samples, before the cached answers are dropped."""
+"""How long after the start of a sampling interval the cached replies are dropped.
+
+The delay gives all nodes time to take their new samples.
+"""
 
 
 class Gatherer:
@@ -39,7 +42,7 @@ class Gatherer:
         requests: Mapping[str, RequestT],
         answer_locally: Callable[[CallContext, RequestT], Awaitable[ReplyT]],
     ) -> tuple[list[ReplyT], tuple[str, ...]]:
-        """Send each node its request. Return the replies, and the nodes that gave none."""
+        """Send each node its request. Return the replies, and the nodes that did not reply."""
         node_ctx, nodes = ctx.node_ctx, sorted(requests)
         interval_ms = newest_sample_ms(node_ctx.now_ms() - _SAMPLING_MS)
         if interval_ms != self._interval_ms or len(self._answers) > CACHED_ANSWERS_MAX:
@@ -54,7 +57,9 @@ class Gatherer:
         if node_ctx.node in requests:
             replies[node_ctx.node] = await _or_none(answer_locally(ctx, requests[node_ctx.node]))
         if pending := [call for call in calls.values() if not call.done()]:
-            await asyncio.wait(pending)  # unlike gather, this leaves a shared call running
+            # Unlike `asyncio.gather`, `asyncio.wait` does not cancel the shared calls if this
+            # caller is cancelled.
+            await asyncio.wait(pending)
         replies |= {node: call.result() for node, call in calls.items()}
         return (
             [reply for node in nodes if (reply := replies.get(node)) is not None],
@@ -63,7 +68,8 @@ class Gatherer:
 
     def _shared_call(self, node_ctx: NodeContext, node: str, request: Value) -> asyncio.Task[Any]:
         if (call := self._answers.get((node, request))) is None:
-            # `gather` raises a failure to each caller.
+            # `on_failure` ignores the exception, because `Gatherer.gather` raises it to each
+            # caller.
             work = _call_peer(node_ctx, node, request)
             call = spawn(work, name=f"usage of {node}", on_failure=lambda error: None)
             self._answers[node, request] = call
@@ -79,7 +85,10 @@ async def _call_peer(node_ctx: NodeContext, node: str, request: Value) -> Value 
 
 
 async def _or_none(call: Awaitable[ReplyT]) -> ReplyT | None:
-    """Return None for any error: a node may be down, or too old to know the method."""
+    """Return the reply, or None after an error.
+
+    Errors are expected, because a node may be down or too old to know the method.
+    """
     try:
         return await call
     except BlixardError:

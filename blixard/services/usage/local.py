@@ -25,7 +25,7 @@ _LOADS: Mapping[r.UsageOrder, Callable[[r.Usage], float]] = {
 def first_in_order(
     vms: Iterable[r.VmUsage], order: r.UsageOrder, limit: int
 ) -> tuple[r.VmUsage, ...]:
-    """Return the first `limit` VMs in an order, or all VMs if `limit` is 0."""
+    """Sort the VMs and return the first `limit` VMs, or all VMs if `limit` is 0."""
     load = _LOADS[order]
     return tuple(sorted(vms, key=lambda vm: (-load(vm.usage), vm.name))[: limit or None])
 

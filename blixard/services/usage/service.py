@@ -24,7 +24,7 @@ class UsageService:
         self._gatherer = Gatherer()
 
     async def get_usage(self, ctx: CallContext, request: r.GetUsageRequest) -> r.GetUsageReply:
-        """Return the history of a host, or that of a VM on all nodes."""
+        """Return the usage history of a host, or of a VM across all nodes on which it has run."""
         state = ctx.node_ctx.state
         if request.node:
             _check_may_read_hosts(ctx)
@@ -65,7 +65,10 @@ class UsageService:
 
 
 def _check_may_read_hosts(ctx: CallContext) -> None:
-    """Refuse a caller with tenants, because a host's usage reveals the load of other tenants."""
+    """Refuse a caller that is limited to certain tenants.
+
+    A host's usage would reveal the load of other tenants.
+    """
     if (principal := ctx.call.principal).tenants:
         raise BlixardError(
             Code.PERMISSION_DENIED,

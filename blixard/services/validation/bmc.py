@@ -1,7 +1,7 @@
 """Validates a BMC's settings.
 
 The values become lines of a fence agent's input, and parts of a URL or of ipmitool's arguments. The
-patterns leave no room for a second line, option or host.
+patterns keep a value from injecting an additional line, option or host.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Validates the definition of a cluster network, without the state."""
+"""Validates the definition of a cluster network, without reading the cluster state."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def check_set_network(request: r.SetNetworkRequest) -> None:
 
 
 def check_combination(spec: NetworkSpec) -> None:
-    """Raise INVALID_ARGUMENT if a complete definition mixes the fields of both kinds."""
+    """Raise INVALID_ARGUMENT if a complete definition mixes bridge fields and VXLAN fields."""
     for field in ("subnet", "mtu") if spec.bridge else ("vlan", "trunk"):
         if getattr(spec, field):
             kind = "a VXLAN network, which has no bridge" if spec.bridge else "a bridge network"

@@ -1,4 +1,4 @@
-"""Validates the definition of a storage pool, without the state."""
+"""Validates the definition of a storage pool, without reading the cluster state."""
 
 from __future__ import annotations
 

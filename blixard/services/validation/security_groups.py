@@ -1,4 +1,4 @@
-"""Validates and normalizes the definition of a security group, without the state."""
+"""Validates and normalizes a security group's definition, without reading the cluster state."""
 
 from __future__ import annotations
 

@@ -16,7 +16,10 @@ from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
 
 _TIMINGS = HaTimings()
-"""Views use only the limit on failovers, which no setting changes."""
+"""The default timings.
+
+The defaults suffice, because views use only the limit on failovers, which is not configurable.
+"""
 _NO_QUORUM = "the cluster would have no quorum without the VM's host"
 
 
@@ -26,9 +29,10 @@ def cluster_blocker(state: ClusterState) -> str:
 
 
 def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
-    """Return a VM's high availability, or None if the VM has none.
+    """Return a VM's high availability status, or None if high availability is off for the VM.
 
-    The VM is judged alone. `host_loss` also considers the VMs that compete with it for capacity.
+    The status ignores all other VMs. `host_loss` also considers the VMs that compete with this VM
+    for capacity.
     """
     if vm.spec.ha is not HaMode.RESTART or vm.deleting:
         return None
@@ -88,7 +92,8 @@ def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
     lease = state.leases.get(node)
     if not _has_failed(state, node):
         return now_ms
-    # A node without armed VMs does not renew its lease, so its last renewal may be much older.
+    # A node without armed VMs (VMs that may fail over automatically) does not renew its lease, so
+    # its last renewal may be much older.
     return (
         lease.renewed_at_ms
         if lease and node in state.armed_by_node

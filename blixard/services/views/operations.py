@@ -80,7 +80,10 @@ def _replica_use(record: OperationRecord) -> ReplicaUse | None:
 
 
 def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:
-    """Return the recorded data path. A cluster with older nodes cannot record the path."""
+    """Return whether a migration's data uses native TLS or the tunnel, or None if unknown.
+
+    A cluster with older nodes cannot record that choice. The result is then derived from the state.
+    """
     if record.data_path is not UNSET:
         return record.data_path
     reason = tunnel_reason(state, record)

@@ -20,7 +20,10 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
-    """Return the short view of a VM. It has no ages, which would change every second."""
+    """Return the short view of a VM.
+
+    The view contains no elapsed times, because they would change every second.
+    """
     spec, status = record.spec, records.status(record, state)
     return r.VmSummary(
         uuid=record.uuid,

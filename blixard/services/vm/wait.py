@@ -128,7 +128,12 @@ class _Waiter:
         return not self._unmet
 
     def _check_node_reachable(self, record: VmRecord) -> None:
-        """Raise if the VM's node is unreachable, because such a node can neither act nor report."""
+        """Raise if the VM's node is unreachable.
+
+        An unreachable node can neither change the VM nor report the VM's state, so waiting would
+        only end in a timeout. The desired state stays recorded, and the node applies it after
+        reconnecting.
+        """
         if not (outage := unreachable_reason(self._node_ctx.state, record.node)):
             return
         if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):

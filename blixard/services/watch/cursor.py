@@ -1,8 +1,8 @@
 """Encodes a stream's position, and finds the changes since a position. Does no I/O.
 
 A cursor is ``INDEX.DIGEST``. The digest ties the log index to the stream's tenants and kinds, and
-to the log's content, because a restored cluster reuses indexes. It is not a secret: a forged cursor
-yields only rows that the caller may list.
+to the log's content, because a restored cluster reuses indexes. A cursor need not be secret,
+because a forged cursor yields only rows (API views of resources) that the caller may list.
 """
 
 from __future__ import annotations
@@ -41,8 +41,7 @@ def state_at(
 def changes_since(old: ClusterState, snapshot: Snapshot) -> Changes:
     """Return the changes for a caller that has the rows of the state `old`.
 
-    The caller's rows may come from another node, so each row that is not certain to be unchanged
-    is sent again.
+    The caller's rows may come from another node, so each row that may have changed is sent again.
     """
     new = snapshot.state
     keys: dict[WatchKind, list[str]] = {}

@@ -39,7 +39,7 @@ def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
 
 
 def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
-    """Return the UUIDs of the VMs whose node or old disks changed in a way that a row shows."""
+    """Return the UUIDs of the VMs whose API view is affected by a changed node or old disk."""
     uuids: set[str] = set()
     for node in {*changed_keys(old.nodes, new.nodes), *changed_keys(old.cordons, new.cordons)}:
         if _node_condition(old, node) != _node_condition(new, node):
@@ -75,7 +75,7 @@ def _nodes(state: ClusterState) -> tuple[object, ...]:
 
 
 def _ha(state: ClusterState) -> tuple[object, ...]:
-    # Leave out the renewals, which happen every few seconds.
+    # Leave out the lease renewals, which happen every few seconds.
     return state.ha_disarmed, {node: lease.state for node, lease in state.leases.items()}
 
 

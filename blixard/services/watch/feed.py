@@ -1,4 +1,4 @@
-"""Runs a tracker as the state changes, and shares its snapshots between streams."""
+"""Updates the rows (API views of resources) that Watch streams share, as the state changes."""
 
 from __future__ import annotations
 
@@ -21,9 +21,16 @@ UPDATE_INTERVAL_SECONDS = 0.5
 IDLE_SECONDS = 4.0
 """How long to wait for a change before a heartbeat, in addition to the update interval."""
 QUORUM_TIMEOUT_SECONDS = 8.0
-"""Long enough for a leader election, and short enough to precede a client's timeout of 15 s."""
+"""How long to wait for a quorum.
+
+This time is long enough for a leader election, and shorter than a client's timeout of 15 s.
+"""
 _PAUSE_SECONDS = 0.001
-"""Lets other calls finish several steps between two slices. `sleep(0)` allows only one step."""
+"""The pause between two slices of an update.
+
+During the pause, other calls can run for several event loop iterations. `sleep(0)` would allow only
+one iteration.
+"""
 
 
 class Update(NamedTuple):
@@ -95,8 +102,8 @@ class Feed:
     async def _wait_for_change(self, index: int) -> None:
         """Wait until the log grows beyond `index`, or a heartbeat is due.
 
-        A node that is cut off sees no changes either. It must not send heartbeats, because its rows
-        are stale, and it would not learn that a token was revoked.
+        A node that is partitioned from the quorum also sees no changes. Such a node must not send
+        heartbeats, because its rows are stale, and it would not learn that a token was revoked.
         """
         consensus = self._node_ctx.consensus
         with suppress(TimeoutError):

@@ -24,7 +24,10 @@ LIST_METHODS = {
     WatchKind.IMAGES: BY_KEY["VmImageService/ListVmImages"],
     WatchKind.VOLUMES: BY_KEY["VolumeService/ListVolumes"],
 }
-"""Each kind is authorized as its list method, so that Watch cannot bypass a policy on a list."""
+"""The list method whose permission is required to watch each resource kind.
+
+Watch therefore cannot bypass a policy that forbids the list method.
+"""
 
 _Kinds = tuple[WatchKind, ...]
 _Replies = Iterable[r.WatchReply]
@@ -76,8 +79,8 @@ async def _stream(
 ) -> AsyncGenerator[r.WatchReply, None]:
     """Yield the messages of one stream.
 
-    A feed can lag behind the state. The caller is synced only once the feed includes every change
-    that was acknowledged before the call.
+    A feed can lag behind the state. The stream tells the caller that it is up to date (synced) only
+    once the feed includes every change that was acknowledged before the call.
     """
     now_ms, first_index = ctx.node_ctx.now_ms, applied_index(ctx.node_ctx)
 

@@ -1,4 +1,7 @@
-"""Defines a snapshot of all rows, and turns the changes between snapshots into messages. Pure."""
+"""Defines a snapshot of all rows, and turns the changes between snapshots into messages.
+
+A row is the API view of one resource. This module does no I/O.
+"""
 
 from __future__ import annotations
 

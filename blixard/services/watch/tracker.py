@@ -1,4 +1,8 @@
-"""Keeps the rows of one feed up to date, by rebuilding only the rows that a change can affect."""
+"""Keeps the rows of one feed up to date, by rebuilding only the rows that a change can affect.
+
+A row is the API view of one resource. A row is *volatile* if it can change with time or with any
+part of the state, as a VM's replication status does.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,10 @@ from blixard.state.cluster import ClusterState
 SLICE_SECONDS = 0.02
 """How long rows are built before the event loop gets control again."""
 SWEEP_SHARE = 0.005
-"""The share of a core for rebuilding volatile rows in turn, to notice what time has changed."""
+"""The fraction of a CPU core that is spent on rebuilding volatile rows round robin.
+
+The rebuilding detects changes that are caused only by the passing of time.
+"""
 URGENT_SWEEP_SECONDS = 0.1
 """The time per update for rebuilding volatile rows after an event such as a node's failure."""
 
@@ -32,7 +39,9 @@ _SHOW_VMS = {WatchKind.NODES, WatchKind.VMS, WatchKind.IMAGES, WatchKind.VOLUMES
 
 
 class Tracker:
-    """The rows of some kinds, for a sequence of states that all have the same tenant scope.
+    """The rows of some resource kinds.
+
+    All states passed to `update` must be scoped to the same tenants.
 
     :param clock: returns monotonic seconds, for the time budgets.
     """
@@ -79,7 +88,7 @@ class Tracker:
         yield self._snapshot(complete=True)
 
     def _in_slices(self, steps: Iterable[None]) -> Iterator[Snapshot]:
-        """Run the steps, and yield an incomplete snapshot whenever a slice is used up."""
+        """Run the steps, and yield an incomplete snapshot whenever `SLICE_SECONDS` have passed."""
         deadline, count = self._clock() + SLICE_SECONDS, 0
         for _ in steps:
             count += 1
@@ -105,7 +114,7 @@ class Tracker:
             self._changed.setdefault(kind, []).append(key)
 
     def _count_references(self, old: ClusterState) -> set[str]:
-        """Update the references, and return the UUIDs of the visible VMs that were written."""
+        """Update the reference counts, and return the UUIDs of the visible VMs with new records."""
         written = set()
         for uuid in differences.written_vms(old, self._state):
             before, after = visible_vm(old, uuid), visible_vm(self._state, uuid)
@@ -138,8 +147,8 @@ class Tracker:
                 due.append(vm)
         not_due = len(self._volatile)
         for vm in sorted(due, key=lambda vm: vm.name):
-            # Send a written VM even if its row is equal, so that a client knows when to read the
-            # complete VM again.
+            # If a VM's record was written, send the VM's row even if the row is unchanged, so that
+            # a client knows when to read the complete VM again.
             self._put_vm(vm, always=vm.uuid in written)
             yield
         yield from self._sweep_volatile_vms(not_due)
@@ -176,7 +185,8 @@ class Tracker:
     def _update_images(self, old: ClusterState) -> Iterator[None]:
         state, contents = self._state, self._references.changed_contents
         for key in changed_keys(old.images, state.images):
-            # Images with the same content share their replicas, so all of them are rebuilt.
+            # Images with the same content share their replicas, so the rows of all those images are
+            # rebuilt.
             contents.add((state.images.get(key) or old.images[key]).sha256)
             if key not in state.images:
                 self._put(WatchKind.IMAGES, key, None)

@@ -53,7 +53,11 @@ class VmReferences:
             changed.clear()
 
     def image_users(self, image: ImageRecord, state: ClusterState) -> int:
-        """Return `Image.used_by`. If two images have the same content, only names count."""
+        """Return `Image.used_by`.
+
+        If several images have the same content, count only the VMs that refer to this image by
+        name.
+        """
         by_name = len(records_with_sha256(state, image.sha256)) > 1
         return sum(
             count
