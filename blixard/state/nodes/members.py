@@ -103,11 +103,10 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
             f"{body.name} is a voter: demote it to a learner before removing it",
             field="name",
         )
-    if not body.data_lost and (data_loss := removal.describe_data_loss(state, body.name)):
+    if not body.data_lost and (blocker := removal.removal_blocker(state, body.name)):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"only {body.name} has {data_loss}: delete them first, or confirm that the data is "
-            "lost",
+            blocker,
             field="data_lost",
             reason=Reason.NODE_HAS_VMS if state.vms_by_node.get(body.name) else "",
         )

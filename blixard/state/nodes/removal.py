@@ -17,13 +17,36 @@ from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.images import boot_traces
 from blixard.state.images.replicas import without_replica
+from blixard.state.indexes.node_load import is_on
 from blixard.state.migration import operations
 from blixard.state.pools import records as pools
+from blixard.state.pools.disks import has_shared_disk
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
 
 NAMES_SHOWN = 5
+
+
+def removal_blocker(state: ClusterState, node: str) -> str:
+    """Return why the removal of a node needs the confirmation `data_lost`, or ''."""
+    reasons = []
+    if data_loss := describe_data_loss(state, node):
+        reasons.append(
+            f"only {node} has {data_loss}: delete them first, or confirm that the data is lost"
+        )
+    # The removal gives shared disks to other nodes without fencing the removed host.
+    if writers := sorted(
+        vm.name
+        for vm in state.vms_on(node)
+        if has_shared_disk(state, vm) and is_on(vm, state.operations)
+    ):
+        reasons.append(
+            f"{node} may still run the VMs {_join_truncated(writers)}, and a second writer would "
+            "corrupt their disks on shared pools: migrate or stop these VMs first, or power off "
+            "the host and confirm with data_lost"
+        )
+    return "; ".join(reasons)
 
 
 def describe_data_loss(

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
 from blixard.model.operation import OperationState
 from blixard.model.pool import PoolReport, PoolSpec
@@ -278,3 +278,18 @@ async def test_an_update_names_a_missing_pool_as_the_cause(hosts: Hosts) -> None
     desired = DesiredVm(spec=spec, given=frozenset({"name", "pool"}), state=DesiredState.PRESENT)
     with pytest.raises(BlixardError, match="there is no pool typo"):
         plan_vm(hosts.state, desired)
+
+
+@pytest.mark.parametrize("on", [True, False])
+async def test_removing_the_node_of_a_running_shared_vm_needs_confirmation(
+    hosts: Hosts, on: bool
+) -> None:
+    vm = await hosts.vm(pool="nas", on=on)
+    await hosts["n1"].stop()
+    command = c.RemoveMember(name="n1", id=0)
+    if on:
+        outcome = hosts.log.propose(command, "n2")
+        assert (outcome.code, outcome.reason) == (Code.FAILED_PRECONDITION, Reason.NODE_HAS_VMS)
+        assert "may still run the VMs web1" in outcome.message
+    hosts.commit(replace(command, data_lost=on), "n2")
+    assert hosts.state.vms[vm.uuid].node != "n1"
