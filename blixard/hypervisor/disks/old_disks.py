@@ -7,7 +7,7 @@ Every function blocks.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,24 +25,31 @@ class OldDisks(NamedTuple):
     size_bytes: int
 
 
-def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> OldDisks:
+def set_aside(
+    layouts: Sequence[Layout], key: str, uuid: str, volumes: Mapping[str, str]
+) -> OldDisks:
     """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
 
-    If the VM has no disk on this host, its other files are removed.
+    The VM's other files are removed only if no layout has a disk, because a disk in a pool needs
+    files in the data directory, such as the UEFI variables.
 
+    :param layouts: the data directory and the local pools.
     :param volumes: the name of each volume, by UUID.
     """
-    vm_directory, volume_directory = layout.old_disk_directories(key)
+    files: list[Path] = []
     with file_errors("setting old disks aside"):
-        _rename(layout.vm(uuid).directory, vm_directory)
-        for volume, name in volumes.items():
-            if layout.volume(volume).exists():
-                make_directory(volume_directory)
-                _rename(layout.volume(volume), volume_directory / f"{name}.qcow2")
-        files = [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
+        for layout in layouts:
+            vm_directory, volume_directory = layout.old_disk_directories(key)
+            _rename(layout.vm(uuid).directory, vm_directory)
+            for volume, name in volumes.items():
+                if layout.volume(volume).exists():
+                    make_directory(volume_directory)
+                    _rename(layout.volume(volume), volume_directory / f"{name}.qcow2")
+            files += [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
         paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
         if not paths:
-            remove(layout, key)
+            for layout in layouts:
+                remove(layout, key)
             return OldDisks((), 0)
         return OldDisks(paths, sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES)
 

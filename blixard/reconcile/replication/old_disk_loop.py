@@ -125,15 +125,12 @@ class OldDiskLoop:
         await self._destroy_guest(old_disk)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
-            await self._merge_changes(old_disk)
-            kept = old_disks.OldDisks((), 0)
             # Shared pools are left out, because the VM's new node uses the disks there.
-            for layout in (self._layout, *await ports.pools.available_layouts()):
-                work = partial(
-                    old_disks.set_aside, layout, old_disk.id, old_disk.vm, old_disk.volumes
-                )
-                paths, size_bytes = await in_thread(work)
-                kept = old_disks.OldDisks((*kept.paths, *paths), kept.size_bytes + size_bytes)
+            layouts = (self._layout, *await ports.pools.available_layouts())
+            await self._merge_changes(old_disk)
+            kept = await in_thread(
+                partial(old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes)
+            )
             await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
         await self._report_split_brain(old_disk.id)
         _log.info("set old disks aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)

@@ -19,13 +19,15 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
-from blixard.model.vm_recovery import RecoverVm
+from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.scheduler.ha.coverage import drain_warnings
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
+from blixard.state import failover
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
+from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import Hosts
 
 DATA = b"written by the guest"
@@ -293,3 +295,25 @@ async def test_removing_the_node_of_a_running_shared_vm_needs_confirmation(
         assert "may still run the VMs web1" in outcome.message
     hosts.commit(replace(command, data_lost=on), "n2")
     assert hosts.state.vms[vm.uuid].node != "n1"
+
+
+async def leave_old_disk(hosts: Hosts, vm: VmRecord) -> str:
+    """Stop n1, take the VM away from that node as a failover does, and return the old disk's ID."""
+    await hosts["n1"].stop()
+    state = failover.fence_old_node(hosts.state, vm, (), "")
+    hosts.log.machine.state = vm_table.remove(state, state.vms[vm.uuid])
+    (key,) = state.old_disks
+    return key
+
+
+async def test_an_old_disk_in_a_pool_keeps_its_files_in_the_data_directory(hosts: Hosts) -> None:
+    vm = await vm_with_data(hosts, "fast")
+    key = await leave_old_disk(hosts, vm)
+    await hosts["n1"].start()
+    await hosts.until(lambda: not hosts.state.old_disks[key].awaited)
+    directory, _ = hosts["n1"].layout.old_disk_directories(key)
+    assert (directory / "base.note").exists()
+
+    hosts.commit(DeleteOldDisk(id=key))
+    await hosts.until(lambda: not hosts.state.old_disks)
+    assert not directory.exists()
