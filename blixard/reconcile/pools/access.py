@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeVar
 
 from blixard.aiokit.abandonable import run_abandonable
@@ -132,6 +133,24 @@ class PoolAccess:
             for name, pool in sorted(paths.state.pools.items())
             if (with_shared or not pool.spec.shared) and not await self.blocker([name])
         ]
+
+    async def require_local_layouts(self, files: Sequence[str] | None = None) -> list[Layout]:
+        """Return the layouts of the local pools in which this node may have files.
+
+        :param files: if given, only the pools that contain one of these paths count.
+        :raises BlixardError: UNAVAILABLE unless all of those pools are mounted and respond.
+        """
+        paths = self.paths
+        names = [
+            name
+            for name, pool in sorted(paths.state.pools.items())
+            if not pool.spec.shared and self._node in pool.verified
+            if files is None
+            or any(Path(file).is_relative_to(root_of(pool, self._node)) for file in files)
+        ]
+        if reason := await self.blocker(names):
+            raise BlixardError(Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS)
+        return [paths.layout(name) for name in names]
 
     def _forget(self, key: tuple[str, str], task: asyncio.Task[Any]) -> None:
         del self._calls[key]

@@ -123,10 +123,13 @@ class OldDiskLoop:
         # Do not wait for the VM's lock before stopping the guest, because a migration may hold the
         # lock for a long time.
         await self._destroy_guest(old_disk)
+        with suppress(BlixardError):  # Report early, because a pool may stay unavailable for long.
+            await self._report_split_brain(old_disk.id)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
             # Shared pools are left out, because the VM's new node uses the disks there.
-            layouts = (self._layout, *await ports.pools.available_layouts())
+            # Every local pool must respond, because the record does not name the disks' pools.
+            layouts = (self._layout, *await ports.pools.require_local_layouts())
             await self._merge_changes(old_disk)
             kept = await in_thread(
                 partial(old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes)
@@ -177,6 +180,9 @@ class OldDiskLoop:
             await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, old_disk: OldDiskRecord) -> None:
-        for layout in (self._layout, *await self._ports.pools.available_layouts()):
+        pools = self._ports.pools
+        required = await pools.require_local_layouts(old_disk.paths)
+        # An interrupted move can leave a directory without a disk in any other pool.
+        for layout in (self._layout, *required, *await pools.available_layouts()):
             await in_thread(partial(old_disks.remove, layout, old_disk.id))
         await self._ports.propose(ReportOldDisk(id=old_disk.id))

@@ -317,3 +317,34 @@ async def test_an_old_disk_in_a_pool_keeps_its_files_in_the_data_directory(hosts
     hosts.commit(DeleteOldDisk(id=key))
     await hosts.until(lambda: not hosts.state.old_disks)
     assert not directory.exists()
+
+
+async def test_an_old_disk_waits_for_its_pool(
+    hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.replication.old_disk_loop.RETRY_SECONDS", (0.05,))
+    mount_point, unmounted = tmp_path / "fast", tmp_path / "unmounted"
+    vm = await vm_with_data(hosts, "fast")
+    key = await leave_old_disk(hosts, vm)
+
+    async def assert_record_stays() -> None:
+        with pytest.raises(TimeoutError):
+            await hosts.until(lambda: key not in hosts.state.old_disks, seconds=1)
+
+    mount_point.rename(unmounted)
+    await hosts["n1"].start()
+    await hosts.until(lambda: bool(hosts.state.old_disks[key].split_brain_at_ms))
+    await assert_record_stays()
+    assert await hosts.running(vm.uuid) == [], "fencing does not wait for the pool"
+    unmounted.rename(mount_point)
+    await hosts.until(lambda: not hosts.state.old_disks[key].awaited)
+    (file,) = disk_files(tmp_path)
+    assert hosts.state.old_disks[key].paths == (str(file),)
+    assert file.read_bytes().endswith(DATA)
+
+    mount_point.rename(unmounted)
+    hosts.commit(DeleteOldDisk(id=key))
+    await assert_record_stays()
+    unmounted.rename(mount_point)
+    await hosts.until(lambda: not hosts.state.old_disks)
+    assert disk_files(tmp_path) == []
