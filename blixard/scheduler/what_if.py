@@ -26,6 +26,7 @@ from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.pools.disks import copied_share, local_pools_of
 from blixard.state.tables import vms as vm_table
 
 PLANNED_OPERATION_ID = "planned"
@@ -89,9 +90,21 @@ def with_vm_on(
     :param disk_bytes: the disk space that the VM takes on that node.
     """
     placed, volumes = replace(vm, node=node), state.volumes
-    if disk_bytes and (disk_space := state.rooms.get(node)) is not None:
-        reduced = replace(disk_space, free_mib=max(0, disk_space.free_mib - -(-disk_bytes // MIB)))
-        state = replace(state, rooms=state.rooms.insert(node, reduced))
+    for pool in ("", *local_pools_of(state, vm)) if disk_bytes else ():
+        used_mib = -(-copied_share(state, vm, pool, disk_bytes) // MIB)
+        state = _with_space_used(state, node, pool, used_mib)
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=node))
     return vm_table.put(replace(state, volumes=volumes), placed)
+
+
+def _with_space_used(state: ClusterState, node: str, pool: str, used_mib: int) -> ClusterState:
+    """Return the state with less free space in a node's pool, or in its data directory for ''."""
+    if not pool and (disk_space := state.rooms.get(node)) is not None:
+        reduced = replace(disk_space, free_mib=max(0, disk_space.free_mib - used_mib))
+        return replace(state, rooms=state.rooms.insert(node, reduced))
+    record = state.pools.get(pool)
+    if record is None or (report := record.reports.get(node)) is None:
+        return state
+    reports = record.reports | {node: replace(report, free_mib=max(0, report.free_mib - used_mib))}
+    return replace(state, pools=state.pools.insert(pool, replace(record, reports=reports)))

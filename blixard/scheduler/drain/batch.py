@@ -33,8 +33,9 @@ from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.what_if import PLANNED_OPERATION_ID, with_vm_on
 from blixard.state.cluster import ClusterState
-from blixard.state.placement.capacity import node_capacity
+from blixard.state.placement.capacity import node_capacity, pool_space_blocker
 from blixard.state.placement.cordons import is_on
+from blixard.state.pools.disks import copied_share
 
 CONCURRENCY_MAX = 1000
 """Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
@@ -164,13 +165,15 @@ def _excluded_nodes(
     excluded = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
     per_mille = state.placement_rules.free_disk_per_mille
     for node, disk_space in state.rooms.items() if measured.bytes else ():
-        disk_bytes = measured.bytes_to(node)
+        disk_bytes = copied_share(state, vm, "", measured.bytes_to(node))
         free_mib = max(0, disk_space.free_mib - disk_space.disk_mib * per_mille // 1000)
         if free_mib * MIB < disk_bytes:
             excluded[node] = (
                 f"the node has {format_mib(free_mib)} of disk space available, and the VM needs "
                 f"{format_bytes(disk_bytes)}"
             )
+        elif reason := pool_space_blocker(state, node, vm, measured.bytes_to(node)):
+            excluded[node] = reason
     return excluded
 
 

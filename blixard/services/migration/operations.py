@@ -83,7 +83,9 @@ def _plan_with_disk_space(
     measured = measurement or r.MeasureVmReply()
     if vm is not None and measured.disk_bytes and state.placement_rules.enforced:
         space_blockers = {
-            node: capacity.disk_space_blocker(state, node, vm, extra_bytes=measured.bytes_to(node))
+            node: capacity.disk_space_blocker(
+                state, node, vm, migration_bytes=measured.bytes_to(node)
+            )
             for node in state.rooms
         }
         space_blockers = {node: blocker for node, blocker in space_blockers.items() if blocker}

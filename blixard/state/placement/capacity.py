@@ -229,18 +229,20 @@ def _shortages(
 
 
 def disk_space_blocker(
-    state: ClusterState, node: str, vm: VmRecord, *, extra_bytes: int = 0
+    state: ClusterState, node: str, vm: VmRecord, *, extra_bytes: int = 0, migration_bytes: int = 0
 ) -> str:
     """Return why the node lacks disk space for the VM's files, or '' if they fit.
 
-    :param extra_bytes: bytes to be copied to the node, in addition to the images that it lacks.
+    :param extra_bytes: bytes to be copied to the data directory, in addition to missing images.
+    :param migration_bytes: the size of a planned migration, which keeps each disk in its pool.
     """
-    if reason := _pool_space_blocker(state, node, vm):
+    if reason := pool_space_blocker(state, node, vm, migration_bytes):
         return reason
     disk_space = state.rooms.get(node)
     if disk_space is None:
         return ""
     reserve_mib = disk_space.disk_mib * state.placement_rules.free_disk_per_mille // 1000
+    extra_bytes += pools.copied_share(state, vm, "", migration_bytes)
     incoming_mib, needed_mib = _disk_demand_mib(state, node, vm, extra_bytes)
     free = max(disk_space.free_mib - reserve_mib - incoming_mib, 0)
     if needed_mib <= free:
@@ -251,15 +253,15 @@ def disk_space_blocker(
     )
 
 
-def _pool_space_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
+def pool_space_blocker(state: ClusterState, node: str, vm: VmRecord, migration_bytes: int) -> str:
     """Return why a pool lacks space for the disks that a new or migrating VM brings, or ''."""
     if not state.pools:
         return ""
     if vm.uuid not in state.vms:
         return pools.space_blocker(state, vm.spec.pool, node)
-    locations = (disk.location for disk in pools.disks_of(state, vm))
-    for name in sorted({location.pool for location in locations if not location.is_shared} - {""}):
-        needed_mib = _ceil_mib(_remaining_migration_bytes(state, node, vm, name))
+    for name in pools.local_pools_of(state, vm):
+        planned_bytes = pools.copied_share(state, vm, name, migration_bytes)
+        needed_mib = _ceil_mib(planned_bytes + _remaining_migration_bytes(state, node, vm, name))
         if reason := pools.space_blocker(state, name, node, needed_mib):
             return reason
     return ""
@@ -326,7 +328,7 @@ def _remaining_migration_bytes(state: ClusterState, node: str, vm: VmRecord, poo
     if migration is None or migration.target != node or vm.node == node:
         return 0
     remaining = max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
-    return pools.copied_share(state, vm, pool, remaining) if state.pools else remaining
+    return pools.copied_share(state, vm, pool, remaining)
 
 
 def _ceil_mib(size_bytes: int) -> int:

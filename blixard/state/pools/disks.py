@@ -145,8 +145,16 @@ def space_blocker(state: ClusterState, name: str, node: str, needed_mib: int = 0
     return f"pool {name} has {available_mib} MiB available on node {node}{needed}"
 
 
+def local_pools_of(state: ClusterState, vm: VmRecord) -> list[str]:
+    """Return the local pools that hold a VM's disks, without the data directory."""
+    locations = (disk.location for disk in disks_of(state, vm)) if state.pools else ()
+    return sorted({location.pool for location in locations if not location.is_shared} - {""})
+
+
 def copied_share(state: ClusterState, vm: VmRecord, pool: str, size_bytes: int) -> int:
     """Estimate the part of a migration's `size_bytes` that the target stores in a pool."""
+    if not state.pools:
+        return size_bytes
     copied = [disk for disk in disks_of(state, vm) if not disk.location.is_shared]
     in_pool = sum(disk.size_mib for disk in copied if disk.location.pool == pool)
     return size_bytes * in_pool // sum(disk.size_mib for disk in copied) if in_pool else 0

@@ -11,20 +11,28 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
 from blixard.model.operation import OperationState
+from blixard.model.placement import RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
+from blixard.model.volume import MIB
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.scheduler.drain.batch import BatchOptions, VmMeasurement
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.coverage import drain_warnings
+from blixard.scheduler.migration.plan import MigrationRequest
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
+from blixard.services.migration.operations import _plan_with_disk_space
 from blixard.state import failover
+from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
 from blixard.state.tables import vms as vm_table
@@ -348,3 +356,36 @@ async def test_an_old_disk_waits_for_its_pool(
     unmounted.rename(mount_point)
     await hosts.until(lambda: not hosts.state.old_disks)
     assert disk_files(tmp_path) == []
+
+
+def with_free_space(state: ClusterState, *, data_mib: int, pool_mib: int) -> ClusterState:
+    """Set the free space of each node's data directory and of its pool `fast`."""
+    pool, rooms = state.pools["fast"], state.rooms
+    for node in state.nodes:
+        rooms = rooms.insert(node, RoomRecord(node=node, disk_mib=data_mib, free_mib=data_mib))
+    reports = {
+        node: replace(report, size_mib=pool_mib, free_mib=pool_mib)
+        for node, report in pool.reports.items()
+    }
+    pools = state.pools.insert("fast", replace(pool, reports=reports))
+    rules = replace(state.placement_rules, enforced=True)
+    return replace(state, rooms=rooms, pools=pools, placement_rules=rules)
+
+
+async def test_a_migration_needs_space_in_the_pool_of_the_disk(hosts: Hosts) -> None:
+    vm = await hosts.vm(pool="fast")
+    request = MigrationRequest(vm=vm.name, target="n2")
+    measurement = r.MeasureVmReply(disk_bytes=600 * MIB)
+    state = with_free_space(hosts.state, data_mib=100, pool_mib=1000)
+    assert _plan_with_disk_space(state, request, measurement).operation.target == "n2"
+    state = with_free_space(hosts.state, data_mib=1000, pool_mib=100)
+    with pytest.raises(BlixardError, match=r"pool fast has .* 600 are needed"):
+        _plan_with_disk_space(state, request, measurement)
+
+
+async def test_a_drain_needs_space_in_the_pools_of_the_disks(hosts: Hosts) -> None:
+    vms = [await hosts.vm(name, pool="fast") for name in ("a", "b", "c")]
+    options = BatchOptions(measurements={vm.uuid: VmMeasurement(600 * MIB) for vm in vms})
+    assert plan_drain(with_free_space(hosts.state, data_mib=100, pool_mib=2000), "n1", options).body
+    with pytest.raises(BlixardError, match=r"VM c.*pool fast has"):
+        plan_drain(with_free_space(hosts.state, data_mib=9000, pool_mib=1000), "n1", options)
