@@ -16,6 +16,7 @@ from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord
+from blixard.scheduler.vm.ha_checks import check_volume_move
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
 from blixard.state.liveness import unreachable_reason
@@ -150,6 +151,7 @@ def plan_volume(
     body = c.ChangeVolume(name=name, expect_revision=volume.revision, size_mib=after.size_mib)
     if pool and stored_pool_name(pool) != (volume.pool or ""):
         pool = stored_pool_name(pool)
+        check_volume_move(state, name, pool)
         after, body = replace(after, pool=pool or UNSET), replace(body, pool=pool)
         actions.append(f"move to {describe_pool(pool)}")
     return VolumePlan(body if actions else None, volume, after, tuple(actions))

@@ -41,6 +41,22 @@ def check_spec(state: ClusterState, spec: VmSpec) -> None:
         )
 
 
+def check_volume_move(state: ClusterState, volume: str, pool: str) -> None:
+    """Check that the VM of a volume can still fail over after the volume has moved to `pool`."""
+    vm = state.vm_by_volume(volume)
+    if vm is None or vm.spec.ha is not HaMode.RESTART or not is_shared(state, vm.spec.pool):
+        return
+    if pool and pool not in state.pools:
+        return  # The state machine refuses the unknown pool with a more useful message.
+    if not is_shared(state, pool):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"volume {volume} is attached to VM {vm.name}, whose high availability needs all disks "
+            "on shared pools: choose a shared pool, or set the VM's ha to none first",
+            field="pool",
+        )
+
+
 def check_cluster(state: ClusterState, node: str) -> None:
     """Check that a VM on `node` may turn high availability on."""
     for blocker, reason in (

@@ -20,15 +20,16 @@ from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import DesiredState, Power, VmSpec, VmState
+from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
-from blixard.model.volume import MIB
+from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.scheduler.drain.batch import BatchOptions, VmMeasurement
 from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.coverage import drain_warnings
 from blixard.scheduler.migration.plan import MigrationRequest
 from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.disks import plan_volume
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.services.migration.operations import _plan_with_disk_space
 from blixard.state import failover
@@ -389,3 +390,19 @@ async def test_a_drain_needs_space_in_the_pools_of_the_disks(hosts: Hosts) -> No
     assert plan_drain(with_free_space(hosts.state, data_mib=100, pool_mib=2000), "n1", options).body
     with pytest.raises(BlixardError, match=r"VM c.*pool fast has"):
         plan_drain(with_free_space(hosts.state, data_mib=9000, pool_mib=1000), "n1", options)
+
+
+@pytest.mark.parametrize("pool", ["default", "fast"])
+async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
+    hosts: Hosts, pool: str
+) -> None:
+    vm = await hosts.vm(pool="nas")
+    volume = VolumeRecord(name="data", uuid="u-data", node="n1", size_mib=4, pool="nas")
+    state = replace(hosts.state, volumes=hosts.state.volumes.insert("data", volume))
+    spec = replace(vm.spec, disks=(DiskSpec(volume="data", size_mib=4),))
+    state = vm_table.put(state, replace(vm, spec=spec))
+    assert plan_volume(state, "data", node="n1", pool=pool).body
+
+    state = vm_table.put(state, replace(vm, spec=replace(spec, ha=HaMode.RESTART)))
+    with pytest.raises(BlixardError, match="needs all disks on shared pools"):
+        plan_volume(state, "data", node="n1", pool=pool)
