@@ -6,6 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.pool import DEFAULT_POOL, describe_pool
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
@@ -13,6 +14,7 @@ from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, RevertOrder, Snaps
 from blixard.model.vm import PowerAction, SnapshotState, VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.pools.disks import disks_of
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 from blixard.state.vm.clones import (
@@ -46,6 +48,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
             field="snapshot",
         )
     check_not_being_copied(state, vm)
+    _check_no_pending_move(state, vm)
     if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     if vm.spec.tpm and command.level < c.SNAPSHOT_MIGRATION_LEVEL:
@@ -155,6 +158,18 @@ def volume_change_blocker(vm: VmRecord, spec: VmSpec) -> str:
         f"VM {vm.name} has the snapshots {names}, which include its volumes: delete the snapshots "
         "first"
     )
+
+
+def _check_no_pending_move(state: ClusterState, vm: VmRecord) -> None:
+    for disk in disks_of(state, vm):
+        if disk.location.pool != disk.requested_pool:
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"{disk.description} has not moved to {describe_pool(disk.requested_pool)} yet, "
+                "and a snapshot would block the move: wait for the move, or cancel it by "
+                f"requesting pool {disk.location.pool or DEFAULT_POOL}",
+                field="name",
+            )
 
 
 def _attachments(spec: VmSpec) -> set[tuple[str, bool]]:

@@ -406,3 +406,19 @@ async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
     state = vm_table.put(state, replace(vm, spec=replace(spec, ha=HaMode.RESTART)))
     with pytest.raises(BlixardError, match="needs all disks on shared pools"):
         plan_volume(state, "data", node="n1", pool=pool)
+
+
+async def test_a_snapshot_is_refused_while_a_move_is_pending(hosts: Hosts) -> None:
+    vm = await hosts.vm()
+    await hosts["n1"].stop()
+
+    def snapshot() -> c.CreateVmSnapshot:
+        revision = hosts.state.vms[vm.uuid].revision
+        return c.CreateVmSnapshot(uuid=vm.uuid, expect_revision=revision, name="before")
+
+    request_pool(hosts, vm.uuid, "fast")
+    outcome = hosts.log.propose(snapshot(), "n1")
+    assert outcome.code is Code.FAILED_PRECONDITION
+    assert "has not moved to pool fast yet" in outcome.message
+    request_pool(hosts, vm.uuid, "")
+    hosts.commit(snapshot())
