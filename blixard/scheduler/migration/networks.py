@@ -16,7 +16,8 @@ from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses
-from blixard.state.network.usage import networks_on, path_blocker
+from blixard.state.liveness import unreachable_since
+from blixard.state.network.usage import have_direct_path, networks_on, path_blocker
 from blixard.state.vm.addresses import is_free_on
 
 
@@ -46,6 +47,7 @@ def check_networks(
     *,
     used_addresses: Collection[str] = (),
     is_running: bool = True,
+    is_failover: bool = False,
 ) -> NetworkVerdict:
     """Check the networks of a VM for a migration from `source` to `target`.
 
@@ -53,10 +55,12 @@ def check_networks(
         `conflicting_addresses`.
     :param is_running: whether the guest is on. A guest that is off has no connections and discovers
         its networks when it boots.
+    :param is_failover: whether the VM leaves `source` in a failover.
     """
     nics = record.spec.nics
+    ignored_nodes = _ignored_vxlan_nodes(state, source.name, is_failover=is_failover)
     candidates = (
-        _network_refusal(state, record, name, source, target)
+        _network_refusal(state, record, name, source, target, ignored_nodes)
         for name in dict.fromkeys(nic.network for nic in nics)
     )
     refusals = tuple(
@@ -64,7 +68,9 @@ def check_networks(
         for refusal in candidates
         if refusal is not None and (is_running or not refusal.forcible)
     )
+    missing_paths = (path_blocker(state, nic.network, target.name, record.uuid) for nic in nics)
     notes = (
+        *filter(None, missing_paths),
         *(_dropped_connection_notes(nics) if is_running else ()),
         *_address_change_notes(nics, target, used_addresses),
     )
@@ -83,14 +89,38 @@ def conflicting_addresses(state: ClusterState, record: VmRecord, node: str) -> f
     )
 
 
+def _ignored_vxlan_nodes(state: ClusterState, source: str, *, is_failover: bool) -> set[str]:
+    """Return the nodes whose VMs need not be reachable over VXLAN from a VM's next node.
+
+    VMs leave a failed or drained node one at a time. The remaining VMs must block neither the first
+    VM that leaves nor a later migration of that VM.
+    """
+    if not state.networks:
+        return set()
+    ignored = {
+        node
+        for node in state.nodes
+        if (node in state.cordons or unreachable_since(state, node))
+        and not have_direct_path(state, source, node)
+    }
+    if is_failover or source in state.cordons:
+        ignored.add(source)
+    return ignored
+
+
 def _network_refusal(
-    state: ClusterState, vm: VmRecord, name: str, source: NodeRecord, target: NodeRecord
+    state: ClusterState,
+    vm: VmRecord,
+    name: str,
+    source: NodeRecord,
+    target: NodeRecord,
+    ignored_nodes: Collection[str],
 ) -> NetworkRefusal | None:
     if name not in (offered := networks_on(state, target)):
         networks = ", ".join(offered)
         message = f"there is no network {name} on node {target.name} (networks: {networks})"
         return NetworkRefusal(message=message)
-    if reason := path_blocker(state, name, target.name, vm.uuid):
+    if reason := path_blocker(state, name, target.name, vm.uuid, ignored_nodes):
         return NetworkRefusal(message=reason)
     if name in BUILT_IN_NETWORKS or name in state.networks:
         return None

@@ -187,7 +187,9 @@ def failover_objections(
             yield objection
     if why := start_blocker(new_vm, target, state.platforms):
         yield Objection(why, "node")
-    verdict = check_networks(state, new_vm, state.nodes[vm.node], target, is_running=False)
+    verdict = check_networks(
+        state, new_vm, state.nodes[vm.node], target, is_running=False, is_failover=True
+    )
     for refusal in verdict.refusals:
         yield Objection(refusal.message, "node")
     if new_vm.spec.most_memory_mib > target.memory_mib:

@@ -6,6 +6,8 @@ applies.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from blixard.model.errors import Code
 from blixard.model.network import NetworkKind
 from blixard.model.replicated.members import has_tcp_path
@@ -33,12 +35,16 @@ def have_direct_path(state: ClusterState, first: str, second: str) -> bool:
     return one is None or other is None or (has_tcp_path(one, other) and has_tcp_path(other, one))
 
 
-def path_blocker(state: ClusterState, network: str, node: str, uuid: str) -> str:
+def path_blocker(
+    state: ClusterState, network: str, node: str, uuid: str, ignored_nodes: Collection[str] = ()
+) -> str:
     """Return why the VM `uuid` could not reach a VXLAN network's other VMs from `node`, or ''."""
     record = state.networks.get(network)
     if record is None or record.spec.kind is not NetworkKind.VXLAN:
         return ""
     for other in sorted(name for name in state.nodes if not have_direct_path(state, node, name)):
+        if other in ignored_nodes:
+            continue
         for vm in ClusterState.vms_on(state, other):
             if vm.uuid != uuid and any(nic.network == network for nic in vm.spec.nics):
                 return (

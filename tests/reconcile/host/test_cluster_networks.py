@@ -15,6 +15,8 @@ from blixard.model.replicated.records import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import NicSpec
 from blixard.reconcile.host.cluster_networks import ClusterNetworkView, changed_networks
 from blixard.scheduler.migration.networks import check_networks
+from blixard.scheduler.replication.failover import failover_objections
+from blixard.scheduler.what_if import with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
 from blixard.state.tables import operations as operation_table
 from blixard.state.tables import vms as vm_table
@@ -101,3 +103,31 @@ def test_names_and_addresses_of_nodes_are_refused() -> None:
     assert "settings of node n4" in outcome.message
     outcome = refused(state, PutNetwork(spec=NetworkSpec(name="x", subnet="10.0.0.0/24")))
     assert "the address of node n1" in outcome.message
+
+
+def test_vms_behind_nat_do_not_block_each_others_failover() -> None:
+    def is_blocked(state: ClusterState, target: str) -> bool:
+        web = state.vms[WEB.uuid]
+        objections = failover_objections(state, web, replace(web, node=target))
+        return any("VXLAN" in objection.reason for objection in objections)
+
+    assert is_blocked(cluster(), "n4"), "the VM on n2 stays there"
+    assert not is_blocked(with_vm_on(with_vm_on(cluster(), WEB, "n4"), DB, "n4"), "n1")
+
+
+def test_vms_behind_nat_do_not_block_each_others_drain() -> None:
+    state = with_vm_on(with_vm_on(cluster(), WEB, "n4"), DB, "n4")
+    nodes = state.nodes
+    assert check_networks(state, WEB, nodes["n4"], nodes["n1"]).refusals
+    state = with_planned_migrations(state, (WEB, DB), drained_node="n4")
+    verdict = check_networks(state, WEB, nodes["n4"], nodes["n1"])
+    assert not verdict.refusals
+    assert "has VMs on node n4" in verdict.notes[0]
+
+    state = with_vm_on(state, WEB, "n1")
+    assert not check_networks(state, WEB, nodes["n1"], nodes["n2"]).refusals
+
+
+def test_vms_on_another_cordoned_node_stay_reachable() -> None:
+    state = with_planned_migrations(cluster(), (), drained_node="n2")
+    assert check_networks(state, WEB, state.nodes["n1"], state.nodes["n4"]).refusals
