@@ -34,6 +34,7 @@ from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
 from blixard.state.migration import operations
+from blixard.state.network.usage import has_networks_of
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
@@ -144,6 +145,8 @@ def failover_sources(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
         shared.as_replicas(state, vm),
         key=lambda replica: (
             bool(unreachable_reason(state, replica.node)),
+            # Sort instead of filtering, because a node removal deletes a VM that has no target.
+            not has_networks_of(state, replica.node, vm),
             state.loads.get(replica.node, node_load.ZERO_LOAD).memory_mib
             / (state.nodes[replica.node].memory_mib or 1),
             replica.node,

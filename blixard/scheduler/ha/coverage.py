@@ -9,6 +9,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.replica_warnings import format_vm_names, has_replica_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
+from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.failover import as_replicas
 
 
@@ -44,7 +45,8 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if uncovered := [vm.name for vm in vms if _loses_pool_cover(state, vm, node, out_of_service)]:
         yield (
             f"high availability does not cover {format_vm_names(uncovered)} while node {node} is "
-            "cordoned, because fewer than two other nodes can use the shared pool"
+            "cordoned, because fewer than two other nodes can use the shared pool and the "
+            "required networks"
         )
     others = [member.name for member in state.voters() if member.name not in out_of_service]
     if not keeps_quorum(state, *out_of_service):
@@ -66,7 +68,8 @@ def _loses_pool_cover(
     """Return whether a VM on a shared pool needs `node` to have both a host and a spare host."""
     if not vm.location.is_shared:
         return False
-    hosts = {vm.node, *(replica.node for replica in as_replicas(state, vm))}
+    spares = (replica.node for replica in as_replicas(state, vm))
+    hosts = {vm.node, *(name for name in spares if has_networks_of(state, name, vm))}
     left = [
         name for name in hosts if not (name in out_of_service or unreachable_since(state, name))
     ]

@@ -29,6 +29,12 @@ def networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
     return (*local, *sorted(shared))
 
 
+def has_networks_of(state: ClusterState, node: str, vm: VmRecord) -> bool:
+    """Return whether a node offers all networks of a VM."""
+    offered = networks_on(state, state.nodes[node])
+    return all(nic.network in offered for nic in vm.spec.nics)
+
+
 def have_direct_path(state: ClusterState, first: str, second: str) -> bool:
     """Return whether two nodes reach each other at their addresses, as VXLAN requires."""
     one, other = state.members.get(first), state.members.get(second)

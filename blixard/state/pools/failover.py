@@ -13,6 +13,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
+from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.disks import access_blocker, disks_of
 
 _CHECKPOINT = "shared"
@@ -57,8 +58,11 @@ def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
     if reason := local_volume_blocker(state, vm):
         return reason
     pool = state.pools.get(vm.location.pool)
-    if any(as_replica(state, vm, node) for node in (pool.verified if pool else ())):
+    nodes = pool.verified if pool else ()
+    if any(as_replica(state, vm, node) and has_networks_of(state, node, vm) for node in nodes):
         return ""
+    if as_replicas(state, vm):
+        return "no other node that can use the VM's shared pools has all of the VM's networks"
     return "no other node can use the VM's disks on shared pools yet"
 
 

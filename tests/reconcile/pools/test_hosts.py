@@ -14,13 +14,15 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
+from blixard.model.network import NetworkSpec
 from blixard.model.operation import OperationState
 from blixard.model.placement import RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.paths import DiskPaths
@@ -36,6 +38,7 @@ from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
+from blixard.state.pools.failover import arming_blocker
 from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import Hosts
 
@@ -422,3 +425,29 @@ async def test_a_snapshot_is_refused_while_a_move_is_pending(hosts: Hosts) -> No
     assert "has not moved to pool fast yet" in outcome.message
     request_pool(hosts, vm.uuid, "")
     hosts.commit(snapshot())
+
+
+async def vm_on_network(hosts: Hosts, *nodes: str) -> tuple[ClusterState, VmRecord]:
+    """Return a state with a highly available VM on n1, whose network is limited to `nodes`."""
+    vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
+    hosts.commit(PutNetwork(spec=NetworkSpec(name="red", mtu=1450, nodes=nodes)))
+    nic = NicSpec(network="red", mac="52:54:00:00:00:01")
+    vm = replace(vm, spec=replace(vm.spec, nics=(nic,)))
+    return vm_table.put(hosts.state, vm), vm
+
+
+async def test_a_vm_is_not_armed_if_no_other_node_has_its_network(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1")
+    assert "networks" in arming_blocker(state, vm)
+    assert vm.uuid in removal.without_node(state, "n1").vms, "a missing network loses no VM"
+
+
+async def test_a_spare_node_needs_the_networks_of_the_vm(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1", "n3")
+    assert not arming_blocker(state, vm)
+    assert any("shared pool" in warning for warning in drain_warnings(state, "n3"))
+
+
+async def test_a_node_removal_prefers_a_node_with_the_networks_of_the_vm(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1", "n3")
+    assert removal.without_node(state, "n1").vms[vm.uuid].node == "n3"
