@@ -139,7 +139,8 @@ def _spare_capacity_warnings(after: ClusterState, node: str) -> Iterator[str]:
         return  # With at most one node left, the lack of spare capacity is obvious.
     loads = {name: node_capacity(after, name) for name in others}
     free = {name: max(0, usage.most_memory_mib - usage.memory_mib) for name, usage in loads.items()}
-    # The guests fit elsewhere if used + free memory of their node is at most all free memory.
+    # Losing a node displaces its guests and also removes its free memory from the cluster. The
+    # worst case is therefore the node with the largest sum of used and free memory.
     largest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))
     taken_mib, left_mib = loads[largest].memory_mib, sum(free.values()) - free[largest]
     if taken_mib > left_mib:

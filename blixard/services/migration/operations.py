@@ -181,7 +181,7 @@ async def cancel_operation(ctx: CallContext, request: r.CancelOperationRequest) 
 async def resolve_operation(
     ctx: CallContext, request: r.ResolveOperationRequest
 ) -> r.OperationReply:
-    """Finish a migration whose source is down by resuming the VM on the target."""
+    """Resume a migrating VM on the target node after the source node has failed."""
 
     def decide(state: ClusterState) -> Decision:
         _require_operation(state, request.id)
@@ -210,17 +210,17 @@ async def admit_migration(
 async def probe_migration(
     ctx: CallContext, request: r.ProbeMigrationRequest
 ) -> r.ProbeMigrationReply:
-    """Listen briefly on the ports for native TLS, for a probe by the calling node."""
+    """Open the native TLS migration ports briefly, so that the caller can test the connection."""
     migrations = ctx.node_ctx.guest_ports().migrations
     return r.ProbeMigrationReply(offer=migrations.answer_probe(ctx.call.entry_node))
 
 
 async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) -> None:
-    """Wait briefly until an earlier migration's leftovers are removed from possible targets.
+    """Wait briefly until the possible targets have cleaned up after the VM's earlier migrations.
 
-    After a migration, one of the two nodes no longer has the VM but still has files of it, the
-    leftovers. That node removes them as soon as the migration ends. Waiting for the removal lets a
-    caller migrate a VM away and immediately back.
+    A completed migration leaves files on the source node, and a failed migration leaves files on
+    the target node. A node cannot receive the VM until it has deleted these leftovers. Without this
+    wait, a request to migrate a VM back immediately would be refused.
     """
 
     def has_leftovers() -> bool:
