@@ -6,6 +6,8 @@ applies.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from blixard.model.errors import Code
 from blixard.model.network import NetworkKind
 from blixard.model.replicated.members import has_tcp_path
@@ -27,18 +29,28 @@ def networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
     return (*local, *sorted(shared))
 
 
+def has_networks_of(state: ClusterState, node: str, vm: VmRecord) -> bool:
+    """Return whether a node offers all networks of a VM."""
+    offered = networks_on(state, state.nodes[node])
+    return all(nic.network in offered for nic in vm.spec.nics)
+
+
 def have_direct_path(state: ClusterState, first: str, second: str) -> bool:
     """Return whether two nodes reach each other at their addresses, as VXLAN requires."""
     one, other = state.members.get(first), state.members.get(second)
     return one is None or other is None or (has_tcp_path(one, other) and has_tcp_path(other, one))
 
 
-def path_blocker(state: ClusterState, network: str, node: str, uuid: str) -> str:
+def path_blocker(
+    state: ClusterState, network: str, node: str, uuid: str, ignored_nodes: Collection[str] = ()
+) -> str:
     """Return why the VM `uuid` could not reach a VXLAN network's other VMs from `node`, or ''."""
     record = state.networks.get(network)
     if record is None or record.spec.kind is not NetworkKind.VXLAN:
         return ""
     for other in sorted(name for name in state.nodes if not have_direct_path(state, node, name)):
+        if other in ignored_nodes:
+            continue
         for vm in ClusterState.vms_on(state, other):
             if vm.uuid != uuid and any(nic.network == network for nic in vm.spec.nics):
                 return (

@@ -11,21 +11,35 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.model.errors import BlixardError, Code
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
+from blixard.model.network import NetworkSpec
 from blixard.model.operation import OperationState
+from blixard.model.placement import RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import DesiredState, Power, VmSpec, VmState
-from blixard.model.vm_recovery import RecoverVm
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState
+from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
+from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.scheduler.drain.batch import BatchOptions, VmMeasurement
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.coverage import drain_warnings
+from blixard.scheduler.migration.plan import MigrationRequest
 from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.disks import plan_volume
 from blixard.scheduler.vm.update import DesiredVm
+from blixard.services.migration.operations import _plan_with_disk_space
+from blixard.state import failover
+from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
+from blixard.state.pools.failover import arming_blocker
+from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import Hosts
 
 DATA = b"written by the guest"
@@ -278,3 +292,162 @@ async def test_an_update_names_a_missing_pool_as_the_cause(hosts: Hosts) -> None
     desired = DesiredVm(spec=spec, given=frozenset({"name", "pool"}), state=DesiredState.PRESENT)
     with pytest.raises(BlixardError, match="there is no pool typo"):
         plan_vm(hosts.state, desired)
+
+
+@pytest.mark.parametrize("on", [True, False])
+async def test_removing_the_node_of_a_running_shared_vm_needs_confirmation(
+    hosts: Hosts, on: bool
+) -> None:
+    vm = await hosts.vm(pool="nas", on=on)
+    await hosts["n1"].stop()
+    command = c.RemoveMember(name="n1", id=0)
+    if on:
+        outcome = hosts.log.propose(command, "n2")
+        assert (outcome.code, outcome.reason) == (Code.FAILED_PRECONDITION, Reason.NODE_HAS_VMS)
+        assert "may still run the VMs web1" in outcome.message
+    hosts.commit(replace(command, data_lost=on), "n2")
+    assert hosts.state.vms[vm.uuid].node != "n1"
+
+
+async def leave_old_disk(hosts: Hosts, vm: VmRecord) -> str:
+    """Stop n1, take the VM away from that node as a failover does, and return the old disk's ID."""
+    await hosts["n1"].stop()
+    state = failover.fence_old_node(hosts.state, vm, (), "")
+    hosts.log.machine.state = vm_table.remove(state, state.vms[vm.uuid])
+    (key,) = state.old_disks
+    return key
+
+
+async def test_an_old_disk_in_a_pool_keeps_its_files_in_the_data_directory(hosts: Hosts) -> None:
+    vm = await vm_with_data(hosts, "fast")
+    key = await leave_old_disk(hosts, vm)
+    await hosts["n1"].start()
+    await hosts.until(lambda: not hosts.state.old_disks[key].awaited)
+    directory, _ = hosts["n1"].layout.old_disk_directories(key)
+    assert (directory / "base.note").exists()
+
+    hosts.commit(DeleteOldDisk(id=key))
+    await hosts.until(lambda: not hosts.state.old_disks)
+    assert not directory.exists()
+
+
+async def test_an_old_disk_waits_for_its_pool(
+    hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.replication.old_disk_loop.RETRY_SECONDS", (0.05,))
+    mount_point, unmounted = tmp_path / "fast", tmp_path / "unmounted"
+    vm = await vm_with_data(hosts, "fast")
+    key = await leave_old_disk(hosts, vm)
+
+    async def assert_record_stays() -> None:
+        with pytest.raises(TimeoutError):
+            await hosts.until(lambda: key not in hosts.state.old_disks, seconds=1)
+
+    mount_point.rename(unmounted)
+    await hosts["n1"].start()
+    await hosts.until(lambda: bool(hosts.state.old_disks[key].split_brain_at_ms))
+    await assert_record_stays()
+    assert await hosts.running(vm.uuid) == [], "fencing does not wait for the pool"
+    unmounted.rename(mount_point)
+    await hosts.until(lambda: not hosts.state.old_disks[key].awaited)
+    (file,) = disk_files(tmp_path)
+    assert hosts.state.old_disks[key].paths == (str(file),)
+    assert file.read_bytes().endswith(DATA)
+
+    mount_point.rename(unmounted)
+    hosts.commit(DeleteOldDisk(id=key))
+    await assert_record_stays()
+    unmounted.rename(mount_point)
+    await hosts.until(lambda: not hosts.state.old_disks)
+    assert disk_files(tmp_path) == []
+
+
+def with_free_space(state: ClusterState, *, data_mib: int, pool_mib: int) -> ClusterState:
+    """Set the free space of each node's data directory and of its pool `fast`."""
+    pool, rooms = state.pools["fast"], state.rooms
+    for node in state.nodes:
+        rooms = rooms.insert(node, RoomRecord(node=node, disk_mib=data_mib, free_mib=data_mib))
+    reports = {
+        node: replace(report, size_mib=pool_mib, free_mib=pool_mib)
+        for node, report in pool.reports.items()
+    }
+    pools = state.pools.insert("fast", replace(pool, reports=reports))
+    rules = replace(state.placement_rules, enforced=True)
+    return replace(state, rooms=rooms, pools=pools, placement_rules=rules)
+
+
+async def test_a_migration_needs_space_in_the_pool_of_the_disk(hosts: Hosts) -> None:
+    vm = await hosts.vm(pool="fast")
+    request = MigrationRequest(vm=vm.name, target="n2")
+    measurement = r.MeasureVmReply(disk_bytes=600 * MIB)
+    state = with_free_space(hosts.state, data_mib=100, pool_mib=1000)
+    assert _plan_with_disk_space(state, request, measurement).operation.target == "n2"
+    state = with_free_space(hosts.state, data_mib=1000, pool_mib=100)
+    with pytest.raises(BlixardError, match=r"pool fast has .* 600 are needed"):
+        _plan_with_disk_space(state, request, measurement)
+
+
+async def test_a_drain_needs_space_in_the_pools_of_the_disks(hosts: Hosts) -> None:
+    vms = [await hosts.vm(name, pool="fast") for name in ("a", "b", "c")]
+    options = BatchOptions(measurements={vm.uuid: VmMeasurement(600 * MIB) for vm in vms})
+    assert plan_drain(with_free_space(hosts.state, data_mib=100, pool_mib=2000), "n1", options).body
+    with pytest.raises(BlixardError, match=r"VM c.*pool fast has"):
+        plan_drain(with_free_space(hosts.state, data_mib=9000, pool_mib=1000), "n1", options)
+
+
+@pytest.mark.parametrize("pool", ["default", "fast"])
+async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
+    hosts: Hosts, pool: str
+) -> None:
+    vm = await hosts.vm(pool="nas")
+    volume = VolumeRecord(name="data", uuid="u-data", node="n1", size_mib=4, pool="nas")
+    state = replace(hosts.state, volumes=hosts.state.volumes.insert("data", volume))
+    spec = replace(vm.spec, disks=(DiskSpec(volume="data", size_mib=4),))
+    state = vm_table.put(state, replace(vm, spec=spec))
+    assert plan_volume(state, "data", node="n1", pool=pool).body
+
+    state = vm_table.put(state, replace(vm, spec=replace(spec, ha=HaMode.RESTART)))
+    with pytest.raises(BlixardError, match="needs all disks on shared pools"):
+        plan_volume(state, "data", node="n1", pool=pool)
+
+
+async def test_a_snapshot_is_refused_while_a_move_is_pending(hosts: Hosts) -> None:
+    vm = await hosts.vm()
+    await hosts["n1"].stop()
+
+    def snapshot() -> c.CreateVmSnapshot:
+        revision = hosts.state.vms[vm.uuid].revision
+        return c.CreateVmSnapshot(uuid=vm.uuid, expect_revision=revision, name="before")
+
+    request_pool(hosts, vm.uuid, "fast")
+    outcome = hosts.log.propose(snapshot(), "n1")
+    assert outcome.code is Code.FAILED_PRECONDITION
+    assert "has not moved to pool fast yet" in outcome.message
+    request_pool(hosts, vm.uuid, "")
+    hosts.commit(snapshot())
+
+
+async def vm_on_network(hosts: Hosts, *nodes: str) -> tuple[ClusterState, VmRecord]:
+    """Return a state with a highly available VM on n1, whose network is limited to `nodes`."""
+    vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
+    hosts.commit(PutNetwork(spec=NetworkSpec(name="red", mtu=1450, nodes=nodes)))
+    nic = NicSpec(network="red", mac="52:54:00:00:00:01")
+    vm = replace(vm, spec=replace(vm.spec, nics=(nic,)))
+    return vm_table.put(hosts.state, vm), vm
+
+
+async def test_a_vm_is_not_armed_if_no_other_node_has_its_network(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1")
+    assert "networks" in arming_blocker(state, vm)
+    assert vm.uuid in removal.without_node(state, "n1").vms, "a missing network loses no VM"
+
+
+async def test_a_spare_node_needs_the_networks_of_the_vm(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1", "n3")
+    assert not arming_blocker(state, vm)
+    assert any("shared pool" in warning for warning in drain_warnings(state, "n3"))
+
+
+async def test_a_node_removal_prefers_a_node_with_the_networks_of_the_vm(hosts: Hosts) -> None:
+    state, vm = await vm_on_network(hosts, "n1", "n3")
+    assert removal.without_node(state, "n1").vms[vm.uuid].node == "n3"
