@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
 class PathMetrics:
-    """The metrics of the path layer. Only nodes with a relay and their peers use that layer."""
+    """The metrics of NAT traversal, which runs only on nodes with a relay and on their peers."""
 
     def __init__(self, registry: CollectorRegistry | None = None) -> None:
         self.bytes = Counter(

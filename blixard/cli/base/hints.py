@@ -93,7 +93,7 @@ _AUTHENTICATION_HINT = (
     "on a node: sudo blixard token create --name NAME --role operator; "
     "then set BLIXARD_TOKEN to the token that it prints"
 )
-_DATA_LOST = "--data-lost discards that data permanently"
+_DATA_LOST = "--data-lost discards the node's local data"
 
 _ACCESS_BY_REASON: dict[str, str] = {
     Reason.NOT_READY: "blixard status",

@@ -228,6 +228,6 @@ class RelayTransport:
 
     def _require_layer(self) -> MemberPathLayer:
         if self._layer is None:
-            raise BlixardError(Code.UNAVAILABLE, "the path layer of this node is not running")
+            raise BlixardError(Code.UNAVAILABLE, "NAT traversal is not running on this node")
         self._layer.set_members(self.members())
         return self._layer

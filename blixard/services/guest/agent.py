@@ -40,7 +40,7 @@ async def exec_in_vm(
         environment=request.environment,
         timeout_seconds=float(request.timeout_seconds or DEFAULT_EXEC_SECONDS),
     )
-    consequence = f"the result of {command.argv[0]!r} is unknown, and it may still run there"
+    consequence = f"the result of {command.argv[0]!r} is unknown, and the program may still run"
     async with (
         migration_errors(ctx.node_ctx, record, consequence, Reason.EXEC_INTERRUPTED),
         aclosing(ctx.node_ctx.hypervisor().run_in_guest(record.uuid, command)) as outputs,

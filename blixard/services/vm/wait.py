@@ -140,7 +140,7 @@ class _Waiter:
             return
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name}: {outage}. The request is recorded, and will be carried out when "
+            f"VM {record.name}: {outage}. The desired state is saved, and will be applied when "
             "the node is reachable again",
             field="node",
         )

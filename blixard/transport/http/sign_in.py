@@ -25,7 +25,7 @@ _REQUEST_BYTES_MAX = 16 * 1024
 
 
 class OidcOption(Value, frozen=True):
-    """`label` is the provider's name for the sign-in button."""
+    """`label` is the name of the identity provider, which the sign-in button shows."""
 
     label: str
 

@@ -112,7 +112,7 @@ async def test_removing_a_member_with_vms_requires_data_lost(run: Run, cluster: 
     await cluster.node.apply("web1", image="tiny-debian:1", on_node="n2")
     assert (await run("cluster", "remove", "n2")).code == 2, "there is no terminal to confirm on"
     result = await run("cluster", "remove", "n2", "--yes")
-    assert (result.code, "--data-lost discards that data permanently" in result.err) == (1, True)
+    assert (result.code, "--data-lost discards the node's local data" in result.err) == (1, True)
     assert "hint: blixard node drain n2 --all migrates the VMs away" in result.err
     result = await run("cluster", "remove", "n2", "--yes", "--data-lost")
     assert result.out.startswith("n2 is removed.")

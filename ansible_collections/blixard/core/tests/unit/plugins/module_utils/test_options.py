@@ -1,3 +1,7 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
 """Tests that errors name the module's options instead of the API's fields."""
 
 from __future__ import annotations
