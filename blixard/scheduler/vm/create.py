@@ -41,9 +41,6 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         )
     image = find_image(state, desired.spec.image, "spec.image", desired.tenant)
     spec = _with_defaults(state, desired, image)
-    if desired.has_saved_spec and spec.pool and spec.pool not in state.pools:
-        # A backup or an archive must be usable in a cluster that lacks the pool.
-        spec = replace(spec, pool="", ha=spec.ha if spec.protect.copies else HaMode.NONE)
     spec_checks.check_feature_level(state, spec)
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)

@@ -17,6 +17,7 @@ from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import restores
+from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import DesiredVm, given_fields
@@ -28,6 +29,7 @@ from blixard.services.validation import images as image_checks
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.pools.disks import new_location
 from blixard.state.vm import addresses
 
 
@@ -88,6 +90,9 @@ class RestorePlan:
             used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
             lost_node="" if fenced_vm is None else fenced_vm.node,
         )
+        pools = choose_pools(
+            state, adapted.spec, tenant=self._tenant, nodes=[node_ctx.node], replaced_vm=old
+        )
         names = {disk.volume for disk in adapted.spec.disks}
         old_volumes = () if old is None else [disk.volume for disk in old.spec.disks]
         replaced_volumes = tuple(state.volumes[name].uuid for name in old_volumes if name in names)
@@ -96,7 +101,7 @@ class RestorePlan:
         planning_state = replace(
             planning_state, images=planning_state.images.insert(image.key, image)
         )
-        create_command = plan_vm(planning_state, self._desired_vm(adapted.spec, image)).body
+        create_command = plan_vm(planning_state, self._desired_vm(pools.spec, image)).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec
         vm = replace(
@@ -117,14 +122,19 @@ class RestorePlan:
                 host_is_off=UNSET if fenced_vm is None else True,
             ),
         )
-        volumes = zip(create_command.volumes, self.volume_uuids, strict=True)
-        self.warnings = adapted.warnings
+        volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
+        self.warnings = adapted.warnings + pools.warnings
         if fenced_vm is not None:
             self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))
         return c.ImportVm(
             image=image,
             vm=vm,
-            volumes=tuple(replace(volume, uuid=uuid) for volume, uuid in volumes),
+            volumes=tuple(
+                replace(
+                    volume, uuid=uuid, pool=pool or UNSET, file_location=new_location(state, pool)
+                )
+                for volume, uuid, pool in volumes
+            ),
             platform=create_command.platform,
         )
 

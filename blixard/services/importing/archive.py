@@ -19,6 +19,7 @@ from blixard.model.errors import invalid
 from blixard.model.formats.vm_archive import DISKS
 from blixard.model.image import ImageFormat
 from blixard.model.vm import VmSpec
+from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.vm import nics
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -71,11 +72,14 @@ async def _import_archive(
     )
     spec = replace(spec, **import_overrides(request))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
+    state, tenant = ctx.node_ctx.state, ctx.new_vm_owner()
+    nodes = sorted(state.nodes) if extra_disks.is_empty else [ctx.node_ctx.node]
+    spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
     registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:
-        return r.VmReply(vm=registration.preview(extra_disks))
+        return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)
     outcome = await registration.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)
-    return r.VmReply(vm=created_vm(ctx.node_ctx, outcome, spec.name))
+    return r.VmReply(vm=created_vm(ctx.node_ctx, outcome, spec.name), warnings=warnings)
 
 
 def _with_name(spec: VmSpec, name: str) -> VmSpec:
