@@ -119,7 +119,8 @@ def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[N
     """Assign networks to NICs.
 
     `networks` holds either one network per NIC or a single network for all NICs. If `networks` is
-    empty, the NICs are returned unchanged.
+    empty, the NICs are returned unchanged. A NIC that changes its network loses its address and
+    its forwarded ports.
 
     :raises BlixardError: INVALID_ARGUMENT for any other number of networks.
     """
@@ -132,7 +133,10 @@ def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[N
             f"interfaces ({len(nics)}): give one network per interface, or one for all",
         )
     per_nic = networks if len(networks) > 1 else [networks[0]] * len(nics)
-    return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, per_nic, strict=True))
+    return tuple(
+        nic if nic.network == network else NicSpec(network, nic.mac)
+        for nic, network in zip(nics, per_nic, strict=True)
+    )
 
 
 def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:

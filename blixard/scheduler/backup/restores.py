@@ -65,9 +65,13 @@ def adapt_spec(
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
     )
-    if replaced_vm is not None and replaced_vm.spec.security_groups:
-        # An old backup must not reopen a VM that has been put into security groups since.
-        spec = replace(spec, security_groups=replaced_vm.spec.security_groups)
+    if (
+        replaced_vm is not None
+        and (groups := replaced_vm.spec.security_groups) != spec.security_groups
+    ):
+        # The backup's groups may be more permissive, deleted, or those of a former tenant.
+        spec = replace(spec, security_groups=groups)
+        warnings.append(f"the VM keeps its current security groups: {', '.join(groups) or 'none'}")
     for drive in ("cdrom", "drivers"):
         if disc := getattr(backup_spec, drive):
             image = state.images.get(disc)

@@ -16,7 +16,7 @@ from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB
-from blixard.scheduler.backup import restores
+from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
@@ -77,14 +77,17 @@ class RestorePlan:
         """
         node_ctx, old = self._ctx.node_ctx, self._vm_to_replace(state)
         fenced_vm = old if self._fence else None
+        # On another node, the VM keeps only the addresses that are valid there.
+        local_vm = (
+            old
+            if fenced_vm is None
+            else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=node_ctx.node))
+        )
         adapted = restores.adapt_spec(
             state,
             self.spec,
             self._name,
-            # On another node, the VM keeps only the addresses that are valid there.
-            replaced_vm=old
-            if fenced_vm is None
-            else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=node_ctx.node)),
+            replaced_vm=local_vm,
             keep_identity=self.uuid == self.backup.uuid,
             discs=self._body.discs,
             used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
@@ -101,7 +104,8 @@ class RestorePlan:
         planning_state = replace(
             planning_state, images=planning_state.images.insert(image.key, image)
         )
-        create_command = plan_vm(planning_state, self._desired_vm(pools.spec, image)).body
+        spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
+        create_command = plan_vm(planning_state, self._desired_vm(spec, image)).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec
         vm = replace(
@@ -123,7 +127,7 @@ class RestorePlan:
             ),
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
-        self.warnings = adapted.warnings + pools.warnings
+        self.warnings = adapted.warnings + pools.warnings + network_warnings
         if fenced_vm is not None:
             self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))
         return c.ImportVm(
@@ -223,10 +227,22 @@ class RestorePlan:
             restores.check_no_newer_replica(current, self.backup.created_at_ms)
         return current
 
-    def _desired_vm(self, spec: VmSpec, image: ImageRecord) -> DesiredVm:
-        spec = replace(spec, image=image.key)
+    def _adapt_networks(
+        self, state: ClusterState, spec: VmSpec, old: VmRecord | None
+    ) -> tuple[VmSpec, tuple[str, ...]]:
+        """Return the spec with usable security groups and interfaces, and warnings."""
+        starts, node = self._request.power is Power.RUNNING, self._ctx.node_ctx.node
+        spec, warnings = networks.omit_missing_groups(state, spec, self._tenant, starts=starts)
+        nic_warnings: tuple[str, ...] = ()
         if self._request.networks:
             spec = replace(spec, nics=conversion.assign_networks(spec.nics, self._request.networks))
+            spec, nic_warnings = networks.release_unavailable_addresses(state, spec, node)
+        elif old is not None:
+            spec, nic_warnings = networks.fall_back_to_current_nics(state, spec, old)
+        return spec, warnings + nic_warnings
+
+    def _desired_vm(self, spec: VmSpec, image: ImageRecord) -> DesiredVm:
+        spec = replace(spec, image=image.key)
         running = self._request.power is Power.RUNNING
         return DesiredVm(
             has_saved_spec=True,

@@ -18,7 +18,9 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.formats.vm_archive import DISKS
 from blixard.model.image import ImageFormat
-from blixard.model.vm import VmSpec
+from blixard.model.tenant import DEFAULT
+from blixard.model.vm import Power, VmSpec
+from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.vm import nics
 from blixard.services.base.context import CallContext
@@ -72,9 +74,12 @@ async def _import_archive(
     )
     spec = replace(spec, **import_overrides(request))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
-    state, tenant = ctx.node_ctx.state, ctx.new_vm_owner()
+    state, tenant = ctx.node_ctx.state, ctx.new_owner() or DEFAULT
     nodes = sorted(state.nodes) if extra_disks.is_empty else [ctx.node_ctx.node]
     spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
+    starts = request.power is Power.RUNNING
+    spec, group_warnings = omit_missing_groups(state, spec, tenant, starts=starts)
+    warnings += group_warnings
     registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:
         return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)

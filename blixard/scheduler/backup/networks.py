@@ -1,0 +1,91 @@
+"""Adapts the interfaces and security groups of a VM from a backup or an archive. Pure.
+
+Each public function returns the adapted spec and warnings.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import NicSpec, VmSpec
+from blixard.scheduler.vm.addresses import assign_addresses
+from blixard.scheduler.vm.nics import check_nics
+from blixard.state.cluster import ClusterState
+from blixard.state.network import security_groups, usage
+from blixard.state.outcome import Refused
+
+
+def omit_missing_groups(
+    state: ClusterState, spec: VmSpec, tenant: str, *, starts: bool
+) -> tuple[VmSpec, tuple[str, ...]]:
+    """Remove the security groups that the tenant does not have.
+
+    The tenant cannot always create such a group, because another tenant may own the name.
+
+    :raises BlixardError: NOT_FOUND if a group is missing and the VM `starts`, because the guest
+        could run unfiltered before the caller has read the warning.
+    """
+    owned = {name for name, group in state.security_groups.items() if group.tenant == tenant}
+    missing = [name for name in spec.security_groups if name not in owned]
+    if not missing:
+        return spec, ()
+    problem = f"tenant {tenant} has no security group {', '.join(missing)}"
+    if starts:
+        raise BlixardError(
+            Code.NOT_FOUND,
+            f"{problem}: create the group, or leave the VM stopped and then set its groups",
+            field="spec.security_groups",
+        )
+    kept = tuple(name for name in spec.security_groups if name in owned)
+    effect = f"is only in {', '.join(kept)}" if kept else "is not filtered"
+    warning = f"{problem}, so the VM {effect}: set the VM's groups before you start the VM"
+    return replace(spec, security_groups=kept), (warning,)
+
+
+def fall_back_to_current_nics(
+    state: ClusterState, spec: VmSpec, replaced_vm: VmRecord
+) -> tuple[VmSpec, tuple[str, ...]]:
+    """Keep the interfaces of `replaced_vm` if the VM may no longer have the interfaces of `spec`.
+
+    :param state: the cluster state without `replaced_vm`.
+    """
+    restored = replace(replaced_vm, spec=spec)
+    try:
+        check_nics(state, state.nodes[restored.node], None, spec.nics)
+        usage.check(state, restored, None)
+        security_groups.check_vm(state, restored, None)
+    except (BlixardError, Refused) as error:
+        current = replaced_vm.spec
+        # The backup's rate limit may not be enforceable on the current networks.
+        limit = current.network_limit_mbit_per_second
+        spec = replace(spec, nics=current.nics, network_limit_mbit_per_second=limit)
+        return spec, (f"the VM keeps its current interfaces, because {_cause(error)}",)
+    return spec, ()
+
+
+def release_unavailable_addresses(
+    state: ClusterState, spec: VmSpec, node: str
+) -> tuple[VmSpec, tuple[str, ...]]:
+    """Remove the address and forwarded ports of each interface that cannot have them on `node`."""
+    nics, warnings = list(spec.nics), []
+    for position, nic in enumerate(spec.nics):
+        if not (nic.address or nic.forwards):
+            continue
+        try:
+            check_nics(state, state.nodes[node], None, [nic])
+            assign_addresses(state, state.nodes[node], None, [nic])
+        except BlixardError as error:
+            nics[position] = NicSpec(nic.network, nic.mac)
+            warnings.append(
+                f"interface {nic.mac} loses its address and forwarded ports, because "
+                f"{_cause(error)}"
+            )
+    return replace(spec, nics=tuple(nics)), tuple(warnings)
+
+
+def _cause(error: BlixardError | Refused) -> str:
+    """Return an error's message without the advice at its end, which does not suit a warning."""
+    message = error.message if isinstance(error, BlixardError) else error.outcome.message
+    return message.partition(" (")[0].partition(": ")[0]
