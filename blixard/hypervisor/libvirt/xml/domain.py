@@ -72,14 +72,16 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
     :param changed: the parts of the definition that have drifted.
     :param boot_revision: in a live definition, the revision that the guest booted from.
-    :param vcpus: the current vCPU count. It can grow to ``max_vcpus`` without a restart, as
-        ``memory_kib`` can to ``max_memory_kib``. Each of these four fields is 0 if the XML omits
-        it.
+    :param vcpus: the number of online vCPUs; 0 if the XML omits the value.
+    :param max_vcpus: the limit for adding vCPUs without a restart; 0 if omitted.
+    :param memory_kib: the guest's current memory; 0 if omitted.
+    :param max_memory_kib: the limit for adding memory without a restart; 0 if omitted.
     :param has_display: whether the domain has a graphical display.
-    :param reverting: the number of the revert request in the metadata (see `revert_xml`), or 0.
+    :param reverting: identifies the snapshot revert that was requested but has not happened yet;
+        0 if no revert is pending. See `revert_xml`.
     :param machine: the machine type.
-    :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
-        type). In a live definition, this is the number that the guest booted with.
+    :param platform: identifies the CPU baseline, which is the cluster's common CPU model and
+        machine type. A running guest keeps the baseline that it booted with.
     :param addresses: the DHCP reservations of the domain's NICs, by MAC address.
     :param accelerator: the accelerator that the domain type requires.
     :param tap_devices: in a live definition, the host's network interfaces behind the NICs.
@@ -145,8 +147,9 @@ def domain_xml(
 
 
 def mark_xml(domain: Domain, owner: str, *, boot_revision: int, platform: int = 0) -> str:
-    """Return the mark for virDomainSetMetadata, without the namespace that libvirt adds.
+    """Return Blixard's metadata element (the mark) for a running guest.
 
+    The element has no XML namespace, because virDomainSetMetadata adds the namespace.
     ``boot_revision`` and ``platform`` are the values that the running guest booted with.
     """
     mark = _mark(domain, owner, platform).attrib | {"boot": str(boot_revision)}
