@@ -30,16 +30,21 @@ from blixard.hypervisor.libvirt.domain.lookup import (
     read_persistent_definition,
     require_managed,
 )
+from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
+from blixard.hypervisor.libvirt.networks.saved_nics import (
+    check_former_networks,
+    use_current_networks,
+)
 from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
-from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations
-from blixard.hypervisor.libvirt.xml.text import from_xml
+from blixard.hypervisor.libvirt.xml.nics import NicDefinition, dhcp_reservations, read_nics
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -94,8 +99,10 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         _resume_if_paused(domain)
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
-        check_security_groups(uuid, definition.nics, networks)
-        prepare(connect, definition.nics, networks, owner, definition.addresses)
+        nics = _update_saved_nics(domain, definition.nics) if is_saved(domain) else definition.nics
+        check_security_groups(uuid, nics, networks)
+        check_former_networks(nics, definition.nics, networks)
+        prepare(connect, nics, networks, owner, definition.addresses)
         check_volumes(domain)
         give_to_qemu(connect, paths=_disk_paths(domain))
         with translate_firmware_errors():
@@ -261,6 +268,21 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
         )
     flags = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
     domain.openConsole(None, stream, flags)
+
+
+def _update_saved_nics(
+    domain: Any, current: tuple[NicDefinition, ...]
+) -> tuple[NicDefinition, ...]:
+    """Move a managed save to the current networks. Return the NICs that the guest starts with."""
+    try:
+        saved = from_xml(domain.managedSaveGetXMLDesc(libvirt.VIR_DOMAIN_SAVE_IMAGE_XML_SECURE))
+    except libvirt.libvirtError as error:
+        if error.get_error_code() != libvirt.VIR_ERR_OPERATION_FAILED:
+            raise
+        return current  # libvirt discards an incomplete save file, and boots the guest
+    if use_current_networks(saved, current):
+        domain.managedSaveDefineXML(to_xml(saved))
+    return read_nics(saved)
 
 
 def _disk_paths(domain: Any) -> list[str]:

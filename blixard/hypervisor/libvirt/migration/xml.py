@@ -23,7 +23,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
 )
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic
+from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic, set_source
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -236,12 +236,7 @@ def _relocate_nic(mac: str, element: Element, layout: TargetLayout) -> None:
         raise _not_migratable_error(
             f"NIC {mac} would switch between the user network and another network"
         )
-    element.set("type", kind)
-    for tag in ("source", "target", "actual"):
-        for part in element.findall(tag):
-            element.remove(part)
-    if source:
-        element.insert(1, Element("source", {kind: source}))  # after the MAC, as in generated XML
+    set_source(element, kind, source)
 
 
 def _not_migratable_error(reason: str) -> BlixardError:

@@ -30,6 +30,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
     interfaces,
     read_nic,
     resolve_nic,
+    set_source,
 )
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.neighbours import read_neighbours
@@ -68,6 +69,11 @@ def update_nics(
     has no free PCI port.
     """
     desired = {nic.mac: resolve_nic(nic, table) for nic in nics}
+    # Links go down first, so that a later failure cannot leave the guest on a former tenant's
+    # network.
+    for mac, element in _interfaces(running).items():
+        if read_nic(element) != desired.get(mac):
+            _set_link(running, element, "down")
     for mac, element in _interfaces(running).items():
         if mac not in desired or _needs_replacement(element, desired[mac]):
             _detach(running, element)
@@ -82,17 +88,17 @@ def update_nics(
         for mac, definition in desired.items()
         if mac not in unreleased and (mac not in attached or read_nic(attached[mac]) != definition)
     ]
+    models = {nic.mac: nic.model for nic in nics}
     prepare(connect, to_connect, table, owner, dhcp_reservations(nics))
     for definition in to_connect:
         if definition.mac in attached:
             _connect(running, attached[definition.mac], definition)
-        else:
-            _attach(
-                running,
-                definition,
-                next(nic.model for nic in nics if nic.mac == definition.mac),
-                boot_rom=boot_roms,
-            )
+    for mac, element in _interfaces(running).items():
+        if mac in desired and mac not in unreleased:
+            _set_link(running, element, "up")  # also if an earlier, failed call set the link down
+    for definition in to_connect:
+        if definition.mac not in attached:
+            _attach(running, definition, models[definition.mac], boot_rom=boot_roms)
     if unreleased:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -202,17 +208,12 @@ def _attach(running: Any, new: NicDefinition, model: NicModel, *, boot_rom: bool
 
 def _connect(running: Any, element: Element, new: NicDefinition) -> None:
     """Connect an attached NIC to another network."""
-    element.set("type", new.kind)
-    for tag in ("source", "target"):
-        for part in element.findall(tag):
-            element.remove(part)
-    SubElement(element, "source", {new.kind: new.source})
+    set_source(element, new.kind, new.source)
     running.updateDeviceFlags(to_xml(element), _LIVE)
 
 
 def _detach(running: Any, element: Element) -> None:
-    """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
-    _set_link(running, element, "down")
+    """Request the detach. libvirt waits a few seconds for the guest."""
     try:
         running.detachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:

@@ -10,7 +10,7 @@ https://libvirt.org/formatsnapshot.html.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 from xml.etree.ElementTree import Element, SubElement
@@ -31,6 +31,10 @@ from blixard.hypervisor.libvirt.domain.lifecycle import destroy
 from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
+from blixard.hypervisor.libvirt.networks.saved_nics import (
+    check_former_networks,
+    use_current_networks,
+)
 from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
@@ -165,12 +169,13 @@ def revert(
         raise BlixardError(
             Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
         )
-    reservations = read_persistent_definition(domain).addresses
+    current = read_persistent_definition(domain)
+    _update_definition(domain, snapshot, current.nics)
     nics = saved_nics(snapshot.getXMLDesc())
     if run or _power_state(from_xml(snapshot.getXMLDesc())) is not Power.STOPPED:
         check_security_groups(uuid, nics, networks)
-    prepare(connect, nics, networks, owner, reservations)
-    _pin_vcpus(domain, snapshot)
+    check_former_networks(nics, current.nics, networks)
+    prepare(connect, nics, networks, owner, current.addresses)
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     power, definition = _power_state(root), root.find("domain")
     is_uefi = definition is not None and bool(uefi.variables_path(definition))
@@ -204,7 +209,7 @@ def _revert_flags(run: bool | None) -> int:
 
 
 def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
-    """Return the NICs that the guest had when a snapshot was taken. No I/O.
+    """Return the NICs with which the guest resumes from a snapshot. No I/O.
 
     The result is empty if the guest was off, because the snapshot then contains no memory.
     """
@@ -215,11 +220,19 @@ def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
     return read_nics(domain)
 
 
-def _pin_vcpus(domain: Any, snapshot: Any) -> None:
-    """Redefine a memory snapshot that has hot-plugged vCPUs, so that QEMU can load it."""
+def _update_definition(domain: Any, snapshot: Any, nics: Sequence[NicDefinition]) -> None:
+    """Redefine a memory snapshot so that the guest resumes on the networks of `nics`.
+
+    Hot-plugged vCPUs are also pinned, because QEMU could not load the snapshot otherwise.
+    """
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
-    if _power_state(root) is Power.STOPPED or definition is None or not pin_added_vcpus(definition):
+    if _power_state(root) is Power.STOPPED or definition is None:
+        return
+    changed = pin_added_vcpus(definition)
+    for saved in (definition, *root.iterfind("inactiveDomain")):
+        changed |= use_current_networks(saved, nics)
+    if not changed:
         return
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
     if snapshot.isCurrent():

@@ -72,6 +72,16 @@ def interface_element(
     return element
 
 
+def set_source(element: Element, kind: str, source: str) -> None:
+    """Point an ``<interface>`` element at another network. libvirt chooses the tap device."""
+    element.set("type", kind)
+    for tag in ("source", "target", "actual"):
+        for part in element.findall(tag):
+            element.remove(part)
+    if source:
+        element.insert(1, Element("source", {kind: source}))  # after the MAC, as in generated XML
+
+
 def interfaces(root: Element) -> dict[str, Element]:
     """Return a domain's ``<interface>`` elements by MAC, in definition order."""
     return {_mac(element): element for element in root.iterfind("devices/interface")}

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import LibvirtHost, virsh
 
@@ -69,5 +70,14 @@ async def test_revert_discards_the_managed_save(libvirt_host: LibvirtHost, saved
     observation = await libvirt_host.backend.observe(saved.uuid)
     assert observation is not None
     assert (observation.state, observation.saved) == (DomainState.STOPPED, False)
+    await libvirt_host.backend.start(saved.uuid)
+    await libvirt_host.wait_booted(saved, times=2)
+
+
+async def test_domain_with_an_incomplete_save_file_boots(
+    libvirt_host: LibvirtHost, saved: Domain
+) -> None:
+    with save_path(saved.name).open("r+b") as file:
+        file.write(b"LibvirtQemudPart")  # the header of an interrupted save
     await libvirt_host.backend.start(saved.uuid)
     await libvirt_host.wait_booted(saved, times=2)

@@ -1,0 +1,62 @@
+"""Updates the NICs in the definition that libvirt stores with a guest's saved memory. No I/O.
+
+A snapshot or a managed save names the networks of its time. Since then, a network may have been
+deleted, or the VM may have been transferred to a tenant that must not reach the network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from xml.etree.ElementTree import Element
+
+from blixard.hypervisor.libvirt.xml.nics import (
+    BRIDGE,
+    NETWORK,
+    NicDefinition,
+    interfaces,
+    read_nic,
+    set_source,
+)
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+_TAP_KINDS = (NETWORK, BRIDGE)
+
+
+def use_current_networks(definition: Element, current: Sequence[NicDefinition]) -> bool:
+    """Connect each NIC to the network of the current NIC with its MAC. Return whether any changed.
+
+    The saved memory requires the same devices, so no NIC is removed, or moved to or from ``user``.
+    """
+    elements, changed = interfaces(definition), False
+    for nic in current:
+        if nic.kind in _TAP_KINDS and nic.mac in elements:
+            saved = read_nic(elements[nic.mac])
+            if saved.kind in _TAP_KINDS and saved != nic:
+                set_source(elements[nic.mac], nic.kind, nic.source)
+                changed = True
+    return changed
+
+
+def check_former_networks(
+    saved: Iterable[NicDefinition], current: Sequence[NicDefinition], table: NetworkTable
+) -> None:
+    """Raise FAILED_PRECONDITION if a saved NIC is on a network that may belong to another tenant.
+
+    The VM's current networks are allowed. So are ``nat`` and the networks in the node's
+    configuration, which are open to all tenants.
+    """
+    configured = table.bridges.keys() - table.cluster().by_name.keys()
+    allowed = {
+        (NETWORK, table.nat_name),
+        *((BRIDGE, table.bridges[name]) for name in configured),
+        *((nic.kind, nic.source) for nic in current),
+    }
+    for nic in saved:
+        if nic.kind in _TAP_KINDS and (nic.kind, nic.source) not in allowed:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the guest would run with its former interface {nic.mac} on a network that the VM "
+                "has left: give the VM an interface with this MAC address on any network except "
+                "'user', and try again",
+            )
