@@ -50,14 +50,21 @@ class Enforcer:
     def __init__(self) -> None:
         self.policy: Callable[[], Policy] = Policy
         self._export_path: Path | None = None
+        self._has_vm: Callable[[str], bool] = lambda uuid: True
         self._is_confirmed = False
 
-    def use(self, read: Callable[[], Policy], export_path: Path | None = None) -> None:
+    def use(
+        self,
+        read: Callable[[], Policy],
+        export_path: Path | None = None,
+        has_vm: Callable[[str], bool] = lambda uuid: True,
+    ) -> None:
         """Read the policy from `read` from now on. `read` is called from any thread.
 
         :param export_path: receives a copy of the filters, for the host's firewall to include.
+        :param has_vm: returns whether the cluster state has a VM with the given UUID.
         """
-        self.policy, self._export_path = read, export_path
+        self.policy, self._export_path, self._has_vm = read, export_path, has_vm
 
     def confirm(self) -> None:
         """Note that a quorum has confirmed the state behind the policy.

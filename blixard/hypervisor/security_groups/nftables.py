@@ -23,7 +23,7 @@ from blixard.hypervisor.networks.security_policy import Enforcer, FilteredNic, P
 from blixard.hypervisor.networks.tools import run
 from blixard.hypervisor.security_groups.ruleset import TABLE, Ports, Ruleset, guard_script
 from blixard.hypervisor.security_groups.session import NftSession
-from blixard.hypervisor.security_groups.taps import Tap, disconnect_only, list_taps
+from blixard.hypervisor.security_groups.taps import Tap, list_taps, update_taps
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
@@ -42,7 +42,6 @@ class NftablesEnforcer(Enforcer):
         self._lock = threading.Lock()
         self._may_have_table = True  # from an earlier process
         self._filtered: Mapping[int, FilteredNic] = {}
-        self._owners: Mapping[int, str] = {}
         self._resume_until: Mapping[int, float] = {}
         self._guard: NftSession | None = None
         self._guard_script = ""
@@ -59,17 +58,19 @@ class NftablesEnforcer(Enforcer):
                     raise
                 taps = {}  # only security groups and cluster networks require iproute2
             policy = self.policy()  # a device that has just appeared may belong to a newer VM
-            filtered, unfiltered = self._classify(policy, taps)
+            orphans = self._disconnect_orphans(taps)
+            taps = {index: tap for index, tap in taps.items() if index not in orphans}
+            filtered, unfiltered, owners = self._classify(policy, taps)
             try:
                 if policy.local_vms or filtered:
                     self._load(policy, filtered, unfiltered)
                 else:
                     self._unload()
             except BlixardError:
-                disconnect_only(taps, filtered.keys() - self._filtered.keys())
+                update_taps(taps, owners, filtered.keys() - self._filtered.keys())
                 raise
-            if self._is_confirmed:
-                disconnect_only(taps, ())
+            disconnected = [index for index, tap in taps.items() if tap.is_disconnected]
+            update_taps(taps, owners, () if self._is_confirmed else disconnected)
             return len(filtered)
 
     def close(self) -> None:
@@ -96,21 +97,40 @@ class NftablesEnforcer(Enforcer):
             finally:
                 loop.remove_reader(events)
 
+    def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
+        """Disconnect the filtered guests whose VMs the state lacks, and return their devices.
+
+        After a restore of an older cluster state, the rules of such a guest are unknown.
+        """
+        orphans = {i: tap for i, tap in taps.items() if tap.owner and not self._has_vm(tap.owner)}
+        for index, tap in orphans.items():
+            if self._is_confirmed and not tap.is_disconnected:
+                _log.warning(
+                    "disconnecting a filtered guest whose VM is not in the cluster state",
+                    uuid=tap.owner,
+                    device=tap.name,
+                )
+                update_taps({index: tap}, {index: tap.owner}, [index])
+        return set(orphans)
+
     def _classify(
         self, policy: Policy, taps: Mapping[int, Tap]
-    ) -> tuple[dict[int, FilteredNic], list[int]]:
-        """Return the filtered and the unfiltered devices. All other devices are blocked."""
+    ) -> tuple[dict[int, FilteredNic], list[int], dict[int, str]]:
+        """Return the filtered devices, the unfiltered devices, and each `Tap.owner` to record.
+
+        A device that is neither filtered nor unfiltered is blocked.
+        """
         by_suffix = {mac[2:]: nic for mac, nic in policy.nics.items()}
         filtered, unfiltered, owners = {}, [], {}
         for index, tap in sorted(taps.items()):
             if nic := by_suffix.get(tap.mac[2:]):
                 filtered[index], owners[index] = nic, nic.uuid
-            elif self._owners.get(index) in policy.filtered_vms:
-                owners[index] = self._owners[index]  # the guest still holds a removed interface
+            elif tap.owner in policy.filtered_vms or (tap.owner and not self._is_confirmed):
+                # The guest still holds a removed interface, or the policy may be outdated.
+                owners[index] = tap.owner
             else:
                 unfiltered.append(index)
-        self._owners = owners
-        return filtered, unfiltered
+        return filtered, unfiltered, owners
 
     def _load(
         self, policy: Policy, filtered: dict[int, FilteredNic], unfiltered: list[int]

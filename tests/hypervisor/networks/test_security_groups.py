@@ -54,6 +54,7 @@ class Site:
     def __init__(self, net: NatNetwork, stack: ExitStack, export_path: Path) -> None:
         self.net, self.stack, self.export_path = net, stack, export_path
         self.host, self.policy = net.add_host(), Policy()
+        self.vms = {"vm"}
         ip(self.host, "link add br0 up type bridge")
         self.vm, self.peer, self.other = (self.add_guest(number) for number in (1, 2, 3))
         self.enforcer = self.start_daemon()
@@ -67,7 +68,7 @@ class Site:
 
     def start_daemon(self) -> NftablesEnforcer:
         enforcer = NftablesEnforcer()
-        enforcer.use(lambda: self.policy, self.export_path)
+        enforcer.use(lambda: self.policy, self.export_path, lambda uuid: uuid in self.vms)
         self.stack.callback(enforcer.close)
         return enforcer
 
@@ -326,3 +327,31 @@ def test_an_older_definition_must_have_only_filtered_interfaces() -> None:
     for nics in ({VM_MAC: False}, {VM_MAC: True, PEER_MAC: True}):
         with pytest.raises(BlixardError, match="former interface"):
             enforcer.check_nics("vm", nics)
+
+
+@pytest.mark.parametrize(
+    "restored",
+    [
+        Policy(),
+        policy(FilteredNic("other", OTHER_MAC, "", ("web-1",)), ingress=(ANY,)),
+        policy(NIC._replace(uuid="same-mac"), ingress=(ANY,)),
+    ],
+)
+def test_a_filtered_guest_is_disconnected_while_the_state_lacks_its_vm(
+    site: Site, restored: Policy
+) -> None:
+    site.connect(site.peer, site.vm, 80)
+    site.apply(policy(ingress=(HTTP,)))
+    site.vms.clear()
+    site.vms.update(restored.filtered_vms)
+    for _ in range(2):
+        site.enforcer.close()
+        site.enforcer = site.start_daemon()
+        site.enforcer.confirm()
+        site.apply(restored)
+        check_udp(site.peer, site.vm, arrives=False)
+        check_udp(site.peer, site.other, arrives=True)
+    site.vms.add("vm")
+    site.apply(policy(ingress=(HTTP,)))
+    site.connect(site.peer, site.vm, 80)
+    site.check_refused(site.peer, site.vm, 22)
