@@ -50,7 +50,7 @@ class Enforcer:
     def __init__(self) -> None:
         self.policy: Callable[[], Policy] = Policy
         self._export_path: Path | None = None
-        self._has_vm: Callable[[str], bool] = lambda uuid: True
+        self.has_vm: Callable[[str], bool] = lambda uuid: True
         self._is_confirmed = False
 
     def use(
@@ -64,7 +64,7 @@ class Enforcer:
         :param export_path: receives a copy of the filters, for the host's firewall to include.
         :param has_vm: returns whether the cluster state has a VM with the given UUID.
         """
-        self.policy, self._export_path, self._has_vm = read, export_path, has_vm
+        self.policy, self._export_path, self.has_vm = read, export_path, has_vm
 
     def confirm(self) -> None:
         """Note that a quorum has confirmed the state behind the policy.

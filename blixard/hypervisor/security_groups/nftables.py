@@ -102,7 +102,7 @@ class NftablesEnforcer(Enforcer):
 
         After a restore of an older cluster state, the rules of such a guest are unknown.
         """
-        orphans = {i: tap for i, tap in taps.items() if tap.owner and not self._has_vm(tap.owner)}
+        orphans = {i: tap for i, tap in taps.items() if tap.owner and not self.has_vm(tap.owner)}
         for index, tap in orphans.items():
             if self._is_confirmed and not tap.is_disconnected:
                 _log.warning(

@@ -57,7 +57,9 @@ class SecurityGroupLoop:
 
     def start(self) -> None:
         """Start the loop. Call this before any guest is started."""
-        self._enforcer.use(self._view, self._export_path)
+        self._enforcer.use(
+            self._view, self._export_path, lambda uuid: uuid in self._ports.state().vms
+        )
         for work in (self._watch(), self._reconcile()):
             self._tasks.append(spawn(work, name="security groups", on_failure=self._on_failure))
 

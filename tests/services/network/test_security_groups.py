@@ -132,6 +132,8 @@ async def test_the_policy_follows_groups_and_labels(node: InProcessNode) -> None
     assert nic[:4] == (db.uuid, db.spec.nics[0].mac, db.spec.nics[0].address, ("db",))
     assert policy().labelled == {("default", "role=web"): (web.spec.nics[0].mac,)}
     assert policy().local_vms == {db.uuid}
+    has_vm = node.backend.security_groups.has_vm
+    assert has_vm(db.uuid) and not has_vm("the-uuid-of-an-orphan")
 
     before = policy()
     await node.apply("db1", state=DesiredState.STARTED)
