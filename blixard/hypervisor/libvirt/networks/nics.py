@@ -18,6 +18,7 @@ from blixard.hypervisor.contract.backend import Nic
 from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.networks.saved_nics import may_belong_to_tenant
 from blixard.hypervisor.libvirt.pci_addresses import assign_root_port
 from blixard.hypervisor.libvirt.xml.domain import Definition
 from blixard.hypervisor.libvirt.xml.nics import (
@@ -69,11 +70,14 @@ def update_nics(
     has no free PCI port.
     """
     desired = {nic.mac: resolve_nic(nic, table) for nic in nics}
-    # Links go down first, so that a later failure cannot leave the guest on a former tenant's
-    # network.
+    # Links on cluster networks go down first, so that a later failure cannot leave the guest on a
+    # former tenant's network.
+    on_cluster_networks = set()
     for mac, element in _interfaces(running).items():
-        if read_nic(element) != desired.get(mac):
-            _set_link(running, element, "down")
+        if may_belong_to_tenant(read_nic(element), table):
+            on_cluster_networks.add(mac)
+            if read_nic(element) != desired.get(mac):
+                _set_link(running, element, "down")
     for mac, element in _interfaces(running).items():
         if mac not in desired or _needs_replacement(element, desired[mac]):
             _detach(running, element)
@@ -94,7 +98,7 @@ def update_nics(
         if definition.mac in attached:
             _connect(running, attached[definition.mac], definition)
     for mac, element in _interfaces(running).items():
-        if mac in desired and mac not in unreleased:
+        if mac in on_cluster_networks and mac not in unreleased:
             _set_link(running, element, "up")  # also if an earlier, failed call set the link down
     for definition in to_connect:
         if definition.mac not in attached:
@@ -213,7 +217,8 @@ def _connect(running: Any, element: Element, new: NicDefinition) -> None:
 
 
 def _detach(running: Any, element: Element) -> None:
-    """Request the detach. libvirt waits a few seconds for the guest."""
+    """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
+    _set_link(running, element, "down")
     try:
         running.detachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:

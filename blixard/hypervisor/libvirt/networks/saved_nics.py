@@ -43,20 +43,24 @@ def check_former_networks(
 ) -> None:
     """Raise FAILED_PRECONDITION if a saved NIC is on a network that may belong to another tenant.
 
-    The VM's current networks are allowed. So are ``nat`` and the networks in the node's
-    configuration, which are open to all tenants.
+    The VM's current networks are allowed.
     """
-    configured = table.bridges.keys() - table.cluster().by_name.keys()
-    allowed = {
-        (NETWORK, table.nat_name),
-        *((BRIDGE, table.bridges[name]) for name in configured),
-        *((nic.kind, nic.source) for nic in current),
-    }
+    allowed = {(nic.kind, nic.source) for nic in current}
     for nic in saved:
-        if nic.kind in _TAP_KINDS and (nic.kind, nic.source) not in allowed:
+        if may_belong_to_tenant(nic, table) and (nic.kind, nic.source) not in allowed:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the guest would run with its former interface {nic.mac} on a network that the VM "
                 "has left: give the VM an interface with this MAC address on any network except "
                 "'user', and try again",
             )
+
+
+def may_belong_to_tenant(nic: NicDefinition, table: NetworkTable) -> bool:
+    """Return whether a NIC is on a cluster network, which may have been deleted since.
+
+    ``user``, ``nat`` and the networks in the node's configuration are open to all tenants.
+    """
+    configured = table.bridges.keys() - table.cluster().by_name.keys()
+    public = {(NETWORK, table.nat_name), *((BRIDGE, table.bridges[name]) for name in configured)}
+    return nic.kind in _TAP_KINDS and (nic.kind, nic.source) not in public

@@ -40,8 +40,11 @@ async def redefine(host: LibvirtHost, domain: Domain, *nics: Nic) -> Domain:
 
 @pytest.mark.parametrize("remedy", [NAT, BRIDGED])
 async def test_the_link_is_down_while_the_new_network_is_missing(
-    host: LibvirtHost, remedy: Nic
+    host: LibvirtHost, remedy: Nic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(
+        "blixard.hypervisor.libvirt.networks.nics.may_belong_to_tenant", lambda nic, table: True
+    )
     other = Nic(mac=B, network="bridged")
     domain = await running(host, host.domain(nics=(BRIDGED, other)))
     domain = await redefine(host, domain, Nic(mac=A, network="unbuilt"), other)
@@ -52,6 +55,18 @@ async def test_the_link_is_down_while_the_new_network_is_missing(
     await host.backend.update(await redefine(host, domain, remedy, other))
     assert (await host.live_nics(domain))[A] == remedy.network
     assert "up" in virsh("domif-getlink", domain.uuid, A)
+
+
+async def test_links_on_configured_networks_are_left_alone(host: LibvirtHost) -> None:
+    other = Nic(mac=B, network="bridged")
+    domain = await running(host, host.domain(nics=(BRIDGED, other)))
+    virsh("domif-setlink", domain.uuid, B, "down")
+    domain = await redefine(host, domain, Nic(mac=A, network="unbuilt"), other)
+    with pytest.raises(BlixardError, match="does not exist"):
+        await host.backend.update(domain)
+    assert "up" in virsh("domif-getlink", domain.uuid, A)
+    await host.backend.update(await redefine(host, domain, NAT, other))
+    assert "down" in virsh("domif-getlink", domain.uuid, B)
 
 
 async def save_memory(host: LibvirtHost, method: str, *nics: Nic) -> Domain:
