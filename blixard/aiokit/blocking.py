@@ -14,8 +14,9 @@ T = TypeVar("T")
 THREADS = 32
 """The size of the default executor, whose threads are created on demand.
 
-Python's default is six threads on two cores. Calls that are under way when a mount hangs keep their
-threads, so two storage pools on one failed server could otherwise stall the whole node.
+Python's default is six threads on two cores. A call on a hung mount occupies its thread
+indefinitely. With so few threads, two storage pools on one failed server could stall the whole
+node.
 """
 
 
@@ -49,7 +50,9 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
 async def wait_until_done(
     future: asyncio.Future[T], on_cancel: Callable[[], None] = lambda: None
 ) -> asyncio.CancelledError | None:
-    """Wait for ``future`` even if the caller is cancelled. Return the cancellation, to be raised.
+    """Wait for ``future`` even if the caller is cancelled.
+
+    If the caller was cancelled, return the CancelledError, which the caller must raise.
 
     :param on_cancel: called each time the caller is cancelled.
     """

@@ -33,7 +33,7 @@ def spawn(
 
 
 async def cancel_and_wait(task: asyncio.Task[Any] | None) -> None:
-    """Cancel a task, if there is one, and wait until it has ended. Its error is not raised."""
+    """Cancel a task, if given, and wait until it has ended. The task's error is not raised."""
     if task is not None:
         task.cancel()
         await asyncio.wait({task})
@@ -50,8 +50,8 @@ async def cancel_and_wait_all(tasks: Collection[asyncio.Task[Any]]) -> None:
 async def cancel_all(*tasks: asyncio.Future[Any]) -> None:
     """Cancel the tasks and wait until they have ended. Their errors are discarded.
 
-    Unlike `cancel_and_wait_all`, this passes a cancellation of the caller on to the tasks, and
-    asyncio does not log their errors as never retrieved.
+    Unlike `cancel_and_wait_all`, this function passes a cancellation of the caller on to the tasks,
+    and asyncio does not log the tasks' errors as never retrieved.
     """
     for task in tasks:
         task.cancel()
