@@ -1,7 +1,7 @@
 """Hashes and encrypts the data of a backup store. Does no I/O.
 
-`Cipher` serves an unencrypted store (format 1), and `KeyedCipher` an encrypted store (format 2).
-docs/reference/backup-format.md specifies both formats, and decision 99 explains the design.
+`Cipher` serves an unencrypted store (format 1), and `KeyedCipher` serves an encrypted store (format
+2). docs/reference/backup-format.md specifies both formats, and decision 99 explains the design.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ class Cipher:
         return data
 
     def decrypt(self, stored: bytes, context: bytes) -> bytes:
-        """Reverse `encrypt`. Return b'' if the data was modified or has another context."""
+        """Reverse `encrypt`.
+
+        Return b'' if the data was modified or was encrypted with another context.
+        """
         return stored
 
     def encrypt_manifest(self, data: bytes) -> bytes:

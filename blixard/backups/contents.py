@@ -208,8 +208,8 @@ def read_blocks(
     entries = manifest.split_block_list(block_list)[position : position + count]
     blocks: dict[bytes, bytes | None] = {UNWRITTEN: None, ZEROS: b""}
     blocks |= chunks.read(list(set(entries) - blocks.keys()))
-    # Damage in a later block is reported only if that block is requested first, because the caller
-    # may have been reading ahead into another file.
+    # Stop before a damaged block, and raise only if that block is the first of the request. The
+    # later blocks may be read-ahead that belongs to another file.
     readable = list(takewhile(blocks.__contains__, entries))
     if not readable:
         raise CorruptDataError("has chunks that are missing or damaged")

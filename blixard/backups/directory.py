@@ -228,7 +228,10 @@ def _key_problem(marker: _Marker, cipher: Cipher) -> str:
 
 
 def _check_existing_backups(path: StorePath, cipher: Cipher) -> None:
-    """Refuse to replace a lost marker with a marker for another key, or for no key."""
+    """Check the key against the existing backups before a lost marker file is recreated.
+
+    The new marker must not name a different key, or declare an encrypted store unencrypted.
+    """
     mismatch = False
     for label in filter(None, map(manifest.read_label, (path / "backups").list_names())):
         with suppress(CorruptDataError), (path / "backups" / label.file_name).open() as file:
@@ -253,7 +256,7 @@ def _parse_pack_table(pack: str, cipher: Cipher, file: StoreFile) -> list[PackEn
 
 
 def _parse_manifest(label: BackupLabel, cipher: Cipher, file: StoreFile) -> Manifest:
-    # Check the head first, so that a large file that is no manifest is not read into memory.
+    # Check the head first, so that a large file that is not a manifest is not read into memory.
     head = _parse_head(label, cipher, file)
     length = min(file.size, cipher.stored_manifest_bytes(_MANIFEST_BYTES_MAX))
     body = cipher.decrypt_manifest(file.read(0, length)).split(b"\n", 2)[-1]

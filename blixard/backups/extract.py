@@ -143,7 +143,8 @@ def _write_runs(fd: int, runs: list[tuple[int, bytes | int]]) -> None:
     for offset, run in runs:
         if isinstance(run, bytes):
             write_all(fd, run, offset)
-        elif next_data(fd, offset, offset + run) < offset + run:  # zeros over the image's data
+        elif next_data(fd, offset, offset + run) < offset + run:
+            # Write a run of zeros only where the zeros must replace the base image's data.
             write_all(fd, bytes(run), offset)
 
 

@@ -212,7 +212,9 @@ async def open_directory(path: Path, key: Path | None) -> AsyncIterator[BackupSt
         {name: path},
         indexes=Path(os.devnull),
         owner=socket.gethostname,
-        on_failure=lambda error: None,  # the job fails too, when it loses its connection
+        # A failure of the IO process needs no handler, because the job then loses its connection
+        # and fails too.
+        on_failure=lambda error: None,
         keys={} if key is None else {name: key},
     )
     try:

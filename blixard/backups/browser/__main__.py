@@ -1,7 +1,9 @@
-"""Runs the browser: `python -m blixard.backups.browser FD [UID GID]`. FD is the daemon's socket.
+"""Runs the browser, the sandboxed process that parses the file systems in a backup.
 
-The process starts as the daemon's user, because other users may be unable to read this code. It
-switches to the sandbox user before it receives any data.
+The command is `python -m blixard.backups.browser FD [UID GID]`. FD is the socket to the daemon.
+
+The process starts as the daemon's user, because other users may be unable to read this code. The
+process switches to the sandbox user before it receives any data.
 """
 
 from __future__ import annotations
@@ -57,7 +59,8 @@ class _Browser:
         chosen = _choose(partitions, job.partition)
         file_system = dict(found)[chosen]
         if file_system is None:
-            # A listing still succeeds, so that the user can see and choose the other partitions.
+            # The file system is unsupported. Listing "/" still succeeds, so that the user can see
+            # the other partitions and choose among them.
             if job.wants_content or job.path != "/":
                 raise _unsupported_error(chosen, partitions)
             self._send(m.Found(partitions, chosen.number, VmBackupFile(kind=FileKind.OTHER)))
@@ -85,7 +88,8 @@ class _Browser:
             try:
                 return disk.read(offset, length)
             except Exception as error:
-                # The Sleuth Kit would skip what it cannot read, and report an incomplete result.
+                # Fail the job here instead of raising. The Sleuth Kit would skip the unreadable
+                # data, and report an incomplete result.
                 self._fail(error)
 
         return Disk(read, self._job.disk_bytes)
@@ -105,7 +109,8 @@ class _Browser:
         pending, visited = [(b".", directory)], set()
         while pending:
             path, inode = pending.pop()
-            # Only a damaged file system has a directory twice, possibly inside itself.
+            # A damaged file system can list a directory twice, or even inside that same directory,
+            # which would cause an endless loop.
             if inode.kind is FileKind.OTHER or inode.number in visited:
                 self._omitted += 1
                 continue

@@ -44,7 +44,8 @@ class StoredFile:
 
     def _block(self, number: int) -> bytes | None:
         if number not in self._cache:
-            # Read ahead only after a neighbouring block, because metadata is scattered.
+            # Read ahead only if the preceding block was read too. Other reads are usually for
+            # metadata, which is scattered.
             count = READ_BLOCKS_MAX if number - 1 in self._cache else 1
             self._cache.update(
                 enumerate(self._fetch(ReadBlocks(self._is_image, number, count)), number)

@@ -50,7 +50,7 @@ class Disk(pytsk3.Img_Info):  # type: ignore[misc]
 
 
 class Inode(NamedTuple):
-    """A file of any kind. Unlike TSK's objects, it holds no memory of the library."""
+    """A file of any kind. Unlike TSK's objects, an Inode keeps no memory allocated in TSK."""
 
     name: bytes
     number: int
@@ -154,7 +154,8 @@ class FileSystem:
 
     def _inode(self, name: bytes, file: Any) -> Inode:
         meta = file.info.meta
-        # Without the journal, a new name can refer to an inode that has not been written yet.
+        # TSK does not replay the journal, so a new directory entry can refer to an inode that has
+        # not been written yet.
         if meta is None or not int(meta.flags) & int(pytsk3.TSK_FS_META_FLAG_ALLOC):
             return Inode(name, 0, FileKind.OTHER, 0, 0, 0, 0, 0)
         kind = _KINDS.get(int(meta.type), FileKind.OTHER)
@@ -176,7 +177,8 @@ def find_partitions(disk: Disk) -> list[tuple[VmBackupPartition, FileSystem | No
 
 
 def _open_file_system(disk: Disk, offset: int) -> FileSystem | None:
-    # TSK's own detection would also run its parsers for file systems that are not supported here.
+    # Try each supported type explicitly, because TSK's autodetection would also run the parsers of
+    # unsupported file systems.
     for family in (
         pytsk3.TSK_FS_TYPE_EXT_DETECT,
         pytsk3.TSK_FS_TYPE_NTFS_DETECT,
@@ -206,9 +208,10 @@ def _partition_table(disk: Disk) -> list[tuple[int, int, int]]:
 
 
 def _hides_content(attribute: Any) -> bool:
-    """Return whether an NTFS attribute means that TSK would return other data than Windows.
+    """Return whether an NTFS attribute keeps TSK from reading the content that Windows shows.
 
-    Junctions, deduplicated files and files with system compression are reparse points.
+    That applies to encrypted files and reparse points. Junctions, deduplicated files and files with
+    system compression are reparse points.
     """
     is_encrypted = int(attribute.info.flags) & int(pytsk3.TSK_FS_ATTR_ENC)
     return bool(is_encrypted) or int(attribute.info.type) == _NTFS_REPARSE_POINT

@@ -1,4 +1,7 @@
-"""The messages between the daemon and the browser. Each is MessagePack, preceded by its length."""
+"""The messages between the daemon and the browser (the process that parses file systems).
+
+Each message is encoded as MessagePack, and is preceded by its length.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Runs the browser for one job, and serves its reads. Nothing that the browser sends is trusted."""
+"""Runs the browser for one job, and answers the browser's requests for disk blocks.
+
+The browser is the sandboxed process that parses the file systems in a backup. Nothing that the
+browser sends is trusted.
+"""
 
 from __future__ import annotations
 
@@ -88,8 +92,8 @@ def _start(connection: socket.socket, seconds: int) -> asyncio.Task[RunResult]:
         limits=Limits(wall_seconds=seconds, cpu_seconds=seconds, file_bytes=0),
         environment={"PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
     )
-    # Closing this copy of the browser's socket makes the reader see the browser's exit. The reader
-    # then reports the failure.
+    # When the browser exits, close the daemon's duplicate of the browser's socket. The code that
+    # reads the browser's messages then gets end-of-file, and reports the failure.
     task = spawn(run, name="backup file browser", on_failure=lambda _: None)
     task.add_done_callback(lambda _: connection.close())
     return task

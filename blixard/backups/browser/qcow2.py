@@ -22,7 +22,7 @@ _ZSTD = 1
 
 
 class Qcow2Reader:
-    """An image, whose methods raise ValueError if the image is damaged.
+    """Reads a qcow2 image. The methods raise ValueError if the image is damaged.
 
     :param read_file: returns a range (offset, length) of the image file.
     """
