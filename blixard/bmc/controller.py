@@ -42,7 +42,8 @@ async def check(login: Login, host_ids: Sequence[str]) -> CheckResult:
 async def is_off(login: Login, hardware_id: str) -> bool:
     """Return whether the host with this ID is off.
 
-    The ID is compared again, because the address may have passed to another BMC since the check.
+    The ID is compared again, because the address may have passed to another BMC since `check`
+    verified the BMC.
 
     :raises BlixardError: UNAVAILABLE if the BMC gives no answer, or belongs to another host.
     """
@@ -57,7 +58,8 @@ async def _read(login: Login) -> tuple[tuple[str, ...], bool]:
     reported_ids, is_on = await asyncio.gather(
         identity.bmc_ids(login), fence_agents.is_on(login), return_exceptions=True
     )
-    # The first error is the more specific one: an agent does not report an HTTP status.
+    # If both reads fail, raise the error of the ID query. That error is more specific, because a
+    # fence agent does not report the HTTP status.
     if isinstance(reported_ids, BaseException):
         raise reported_ids
     if isinstance(is_on, BaseException):

@@ -1,7 +1,7 @@
 """Runs the ClusterLabs fence agents, which read their options from standard input.
 
 An agent has options that run other programs or write files. The options are therefore built here
-from validated settings, and a caller can add none.
+from validated settings, and a caller cannot add options.
 """
 
 from __future__ import annotations

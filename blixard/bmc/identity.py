@@ -24,7 +24,7 @@ _PLACEHOLDER = re.compile(
     r"(.)(\1|-)*|0?123456789?0?|none|n/?a|unknown|default string|not .*|to be filled.*"
     r"|.*serial number|03000200-0400-0500-0006-000700080009|00020003-0004-0005-0006-000700080009"
 )
-"""Values that firmware reports if the manufacturer has set none. Many hosts share them."""
+"""Values that firmware reports if the manufacturer has set no ID. Many hosts share these values."""
 
 
 class _ComputerSystem(msgspec.Struct):
