@@ -91,7 +91,11 @@ async def extract(
 
 
 def _choose(listing: BackupListing, name: str) -> VmBackup:
-    """Return the newest backup, unless the user may expect another backup."""
+    """Return the newest backup.
+
+    Raise an error if a newer backup is unreadable, or if several VMs have had the name, because the
+    user may then expect another backup.
+    """
     newest = listing.backups[-1] if listing.backups else None
     for label, problem in listing.unreadable.items():
         if newest is None or label.id > newest.id:

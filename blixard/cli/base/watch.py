@@ -90,7 +90,8 @@ class _Changes:
     async def wait(self) -> None:
         """Wait until the command should run again."""
         if self._stream is None or (self._stream.done() and self._stream.result()):
-            # The next call raises an unexpected failure, with `result`.
+            # `on_failure` has nothing to do, because the next `wait` raises the task's exception
+            # when it calls `result()`.
             self._stream = spawn(self._read_stream(), name="watch", on_failure=lambda _: None)
         await asyncio.sleep(self._interval)
         if not self._stream.done():

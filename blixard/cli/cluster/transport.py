@@ -31,7 +31,7 @@ async def status(session: Session, name: Name = "") -> None:
 
     The output shows which transports work, and counts their calls since the node's daemon started.
     If a node has a relay, the output also shows the path to each node: direct or through a relay.
-    For the ports that they need, see docs/operations/firewall.md.
+    For the ports that the transports need, see docs/operations/firewall.md.
 
     Examples:
         blixard transport status node2

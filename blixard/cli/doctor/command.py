@@ -67,7 +67,7 @@ def _has_remote_endpoint(session: Session) -> bool:
     try:
         return not all(address.is_unix for address in session.client.addresses)
     except BlixardError:
-        return False  # the daemon's check reports an invalid endpoint
+        return False  # the check of the daemon reports the invalid endpoint
 
 
 def format_findings(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:

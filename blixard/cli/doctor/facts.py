@@ -213,7 +213,10 @@ class NetworkFacts:
 
 @dataclass(frozen=True, kw_only=True)
 class GuardFacts:
-    """The guard and the configured watchdog. `status` is None if the guard is not running."""
+    """The guard (the self-fencing service) and the configured watchdog.
+
+    `status` is None if the guard is not running.
+    """
 
     status: Status | None
     device: str
@@ -230,7 +233,8 @@ class WebUiFacts:
     certificate_names: tuple[str, ...] = ()
     certificate_not_after: datetime | None = None
     certificate_problem: str = ""
-    uncovered_url_host: str = ""  # the host of ui.url, if the certificate is not valid for it
+    # The host of ui.url, if the certificate is not valid for that host.
+    uncovered_url_host: str = ""
     issuer: str = ""
     oidc_problem: str = ""
 

@@ -1,4 +1,8 @@
-"""Checks the guard and the watchdog, which high availability needs. The device is never opened."""
+"""Checks the guard and the watchdog, which high availability needs.
+
+The guard is the service that freezes or kills a node's guests when the node's lease expires. The
+watchdog device is never opened here, because opening the device starts its timer.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,10 @@ def _has_nowayout(device: Path) -> bool:
 
 
 def check_guard(facts: Facts) -> Iterator[Finding]:
-    """Check that the host can fence itself. A lack matters only once a VM needs fencing."""
+    """Check that the host can fence itself.
+
+    A missing guard or watchdog causes a warning only if a VM has high availability.
+    """
     guard = facts.guard
     if guard is None or facts.requirements.backend != "libvirt":
         return

@@ -30,7 +30,11 @@ def gather(settings: Settings, directory: CertificateDirectory | None = None) ->
 
 
 def _permission_problem(directory: CertificateDirectory) -> str:
-    """QEMU reads its key as a member of the directory's group, and nobody else may replace it."""
+    """Return what is wrong with the directory's permissions, or ''.
+
+    QEMU reads its private key as a member of the directory's group. Only root may write to the
+    directory, so that no other user can replace the key.
+    """
     status = directory.path.stat()
     if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         return f"users other than root can write to {directory.path}"
@@ -43,7 +47,7 @@ def _qemu_gid(default: int) -> int:
     try:
         return grp.getgrnam("libvirt-qemu").gr_gid
     except KeyError:
-        return default  # other distributions use other names
+        return default  # other distributions have another name for QEMU's group
 
 
 def check_native_tls(facts: Facts) -> Iterator[Finding]:

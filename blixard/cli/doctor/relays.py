@@ -30,7 +30,7 @@ def check_relays(facts: Facts) -> Iterator[Finding]:
 
 
 def check_paths(facts: Facts) -> Iterator[Finding]:
-    """Check that a path works to each node for which a relay is involved."""
+    """Check the QUIC path to each other node, if that node or this node has a relay."""
     paths = facts.daemon.transport.paths
     if missing := [path.node for path in paths if path.path is PathKind.NONE]:
         yield Finding(

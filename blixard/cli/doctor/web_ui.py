@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 LIBRARIES = Path(blixard.__file__).parent / "web" / "vendor" / "libraries.json"
 CERTIFICATE_WARNING_PERIOD = timedelta(days=14)
-"""Shorter than the 30 days before expiry at which ACME clients renew."""
+"""Below 30 days, because ACME clients renew a certificate only 30 days before its expiry."""
 
 
 async def gather(settings: Settings) -> WebUiFacts:

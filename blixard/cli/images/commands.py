@@ -99,8 +99,8 @@ async def verify(
     """Check the images on a node against their checksums.
 
     The exit code is 1 if an image is damaged. No new VM starts from a damaged image replica. The
-    node repairs it from another node that has an intact replica. If no node has one, import the
-    same file again.
+    node repairs the replica from another node that has an intact replica. If no node has an intact
+    replica, import the same file again.
 
     Examples:
         blixard image verify debian:12

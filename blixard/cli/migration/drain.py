@@ -141,8 +141,8 @@ async def return_(
 ) -> None:
     """Migrate VMs back to a node after maintenance.
 
-    By default, only the VMs whose home node it is return, such as those created with --node. VMs
-    that cannot migrate back are listed and keep running on their current node.
+    By default, only the VMs that have this node as their home node return, such as VMs created with
+    --node. VMs that cannot migrate back are listed and keep running on their current node.
 
     Examples:
         blixard node return node1 --uncordon --all

@@ -98,7 +98,10 @@ def format_state(operation: Operation) -> str:
 
 
 def format_data_path(operation: Operation) -> str:
-    """Format the data path of a live migration, and why it is the tunnel; '' if it is unknown."""
+    """Format a live migration's data path, with the reason if the tunnel is used.
+
+    Return '' if the data path is unknown.
+    """
     if operation.data_path is None or operation.way is not MigrationWay.LIVE:
         return ""
     if operation.data_path.path is DataPath.NATIVE:
@@ -107,7 +110,7 @@ def format_data_path(operation: Operation) -> str:
 
 
 def format_replica_use(operation: Operation) -> str:
-    """Format how a migration uses the replica on its target; '' if the target has none."""
+    """Format how a migration uses the replica on its target; '' if the target has no replica."""
     if (replica := operation.replica) is None:
         return ""
     if not replica.used:

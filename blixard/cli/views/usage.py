@@ -11,7 +11,7 @@ _NO_VMS = " no running VM has been sampled; nodes sample every 10 s\n"
 
 
 def format_usage(reply: ListUsageReply) -> str:
-    """Format a table of hosts, unless the caller sees none, and a table of VMs."""
+    """Format a table of hosts and a table of VMs. An empty table of hosts is omitted."""
     host_rows = [
         (host.node, *_cells(host), _share(host.storage_used_bytes, host.storage_total_bytes))
         for host in reply.hosts

@@ -72,7 +72,8 @@ async def update(
 ) -> None:
     """Change a security group.
 
-    The given rules replace all rules of their direction. A removed rule's connections end.
+    The given rules replace all rules of their direction. Removing a rule ends the connections that
+    only this rule allowed.
 
     Examples:
         blixard security-group update web --ingress address=10.0.0.0/8

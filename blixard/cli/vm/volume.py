@@ -125,7 +125,9 @@ async def move(session: Session, name: Name, pool: Pool) -> None:
     Examples:
         blixard volume move data --pool nas
     """
-    await session.client.volume(name)  # NOT_FOUND, instead of a request for a size
+    # Look the volume up first, so that an unknown name fails with NOT_FOUND. `apply_volume` would
+    # try to create the volume, and ask for a size.
+    await session.client.volume(name)
     reply = await session.client.apply_volume(name, pool=pool)
     status = "is moving to" if reply.changed else "already has the pool"
     session.show_result(reply.volume or {}, f"{name} {status} {pool}")
