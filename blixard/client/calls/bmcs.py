@@ -15,7 +15,7 @@ class BmcCalls(Calls):
     ) -> r.NodeBmcReply:
         """Set a node's BMC. The BMC is unverified until its check, which starts immediately.
 
-        :param password: may be omitted if at most `settings.power_off` changes.
+        :param password: may be omitted if no setting other than `settings.power_off` changes.
         """
         request = r.SetNodeBmcRequest(
             name=name, settings=settings, password=password, dry_run=dry_run

@@ -97,7 +97,7 @@ class ClusterCalls(Calls):
     async def vm_events(
         self, name: str, *, limit: int = 0, before_index: int = 0
     ) -> tuple[AuditEvent, ...]:
-        """List a VM's changes, newest first. Every caller that sees the VM may do so.
+        """List a VM's changes, newest first. Requires only permission to see the VM.
 
         A `limit` of 0 means 100. For the next page, pass the last `index` as `before_index`.
         """

@@ -40,5 +40,5 @@ class NetworkCalls(Calls):
         return present(reply.network, "network")
 
     async def networks(self) -> tuple[Network, ...]:
-        """List the cluster networks. `nodes` also names each node's other networks."""
+        """List the cluster networks. The method `nodes` also lists each node's other networks."""
         return (await self._unary(r.ListNetworksRequest(), r.ListNetworksReply)).networks

@@ -15,7 +15,7 @@ class NodeCalls(Calls):
     """
 
     async def cordon_node(self, name: str, *, reason: str = "") -> r.NodeReply:
-        """Cordon a node, so that it accepts no new VMs and starts none.
+        """Cordon a node, so that no VM is placed or started on the node.
 
         `reason` is free text for operators.
         """

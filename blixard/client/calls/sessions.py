@@ -44,8 +44,9 @@ class SessionCalls(Calls):
         """Create a link that signs one browser in to the web UI.
 
         `role` and `tenants` narrow the caller's access. `valid_for_seconds` 0 means 60. `url` is
-        where the browser reaches a node. It defaults to the setting ui.url, then to the client's
-        endpoint if that is its only one and uses HTTPS, and then to the node's own address.
+        where the browser reaches a node. The default is the setting ui.url. Without that setting,
+        the client's endpoint is used if the client has a single endpoint and that endpoint uses
+        HTTPS. Otherwise the node's own address is used.
         """
         if url and not _HTTPS_URL.fullmatch(url):
             raise invalid("url", "expected an https URL, such as https://node1:8001")
@@ -59,12 +60,15 @@ class SessionCalls(Calls):
         )
         reply = await self._unary(request, r.CreateSignInLinkReply)
         base = url or reply.public_url or self._https_endpoint() or reply.node_url
-        # The code is in the fragment, which browsers send to no server and no proxy.
+        # The code is in the URL's fragment, which browsers never send to a server or proxy.
         link = f"{base.rstrip('/').removesuffix('/ui')}/ui/#/sign-in?code={code}"
         return SignInLink(url=link, session=present(reply.session, "session"))
 
     async def sessions(self) -> tuple[r.BrowserSession, ...]:
-        """List the active browser sessions and unused links. `revoke_token` ends one by its ID."""
+        """List the active browser sessions and unused links.
+
+        To end a session, pass its ID to `revoke_token`.
+        """
         return (await self._unary(r.ListSessionsRequest(), r.ListSessionsReply)).sessions
 
     def _https_endpoint(self) -> str:

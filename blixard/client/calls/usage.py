@@ -21,7 +21,10 @@ class UsageCalls(Calls):
     async def node_usage(
         self, name: str, usage_range: r.UsageRange = r.UsageRange.HOUR
     ) -> r.GetUsageReply:
-        """Return the usage history of a node's host. Requires a token without tenants."""
+        """Return the usage history of a node's host.
+
+        Requires a token that is not restricted to tenants.
+        """
         return await self._unary(r.GetUsageRequest(node=name, range=usage_range), r.GetUsageReply)
 
     async def list_usage(

@@ -46,8 +46,9 @@ class VmCalls(Calls):
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
         `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline
-        to use from the next start; None keeps it. `home` is the node that the VM returns to after
-        being migrated away; '*' removes the home node, and empty keeps it.
+        to use from the next start; None keeps the baseline. `home` is the node that the VM returns
+        to after being migrated away; '*' removes the home node, and an empty value keeps the home
+        node.
         """
         request = r.UpdateVmRequest(
             spec=spec,

@@ -11,7 +11,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 
 SILENCE_SECONDS = 15.0
-"""Three heartbeats. A node that sends nothing for this long is treated as unreachable."""
+"""A node that sends nothing for this long (three heartbeat intervals) counts as unreachable."""
 
 
 class WatchCalls(Calls):

@@ -19,7 +19,8 @@ async def ask_members(address: Address, wire: Endpoint) -> tuple[Address, ...]:
     """
     reply = await wire.unary(_LIST_MEMBERS, r.ListMembersRequest(), timeout=ANSWER_SECONDS)
     assert isinstance(reply, r.ListMembersReply)
-    # A witness refuses the calls that need local storage, such as an upload.
+    # Skip witnesses (members that only vote), because a witness refuses the calls that need local
+    # storage, such as an upload.
     nodes = [member for member in reply.members if not member.witness]
     hosts = [member.address.rpartition(":")[0].strip("[]") for member in nodes]
     return tuple(address._replace(host=host) for host in hosts if host)

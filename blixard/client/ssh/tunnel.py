@@ -21,7 +21,11 @@ from blixard.transport.unreachable import unavailable
 CONNECT_SECONDS = 10.0
 HOPS_MAX = 8
 LOGINS_MAX = 4
-"""Each connection through the relay is an SSH session, and sshd allows ten per login by default."""
+"""The maximum number of SSH logins per tunnel.
+
+One login may not be enough: each connection through `blixard.client.relay` is an SSH session, and
+by default sshd allows ten sessions per login.
+"""
 
 
 class Tunnel:
