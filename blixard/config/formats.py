@@ -126,7 +126,7 @@ def _is_web_url(text: str) -> bool:
 
 
 def relay_origin(text: str) -> str:
-    """Return a relay's URL in the canonical form ``https://HOST[:PORT]``, or '' if it has none."""
+    """Return a relay's URL in the canonical form ``https://HOST[:PORT]``, or '' if invalid."""
     if not _is_web_url(text):
         return ""
     parts = urlsplit(text)
@@ -156,7 +156,7 @@ def _is_etcd_url(text: str) -> bool:
 def is_secure_url(text: str, *, allow_loopback: bool) -> bool:
     """Return whether the text is an https URL without a user name.
 
-    :param allow_loopback: also accept an http URL of this host.
+    :param allow_loopback: also accept an http URL with a loopback host.
     """
     if not _is_web_url(text) or "@" in (parts := urlsplit(text)).netloc:
         return False
