@@ -63,8 +63,9 @@ class PendingReads:
         Does nothing unless the round began earlier than the time ``before``.
         """
         if self._in_flight and self._started_at < before:
-            # A late response to this round still confirms its reads, but not the reads that join
-            # the new round. Otherwise no read would complete while every response is late.
+            # Remember this round's reads, so that a late response still confirms them. Otherwise no
+            # read would complete while every response is late. A late response does not confirm the
+            # reads that arrived after this round began.
             self._retried = {
                 context: waiting
                 for context, waiting in self._retried.items()
