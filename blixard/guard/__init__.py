@@ -1,5 +1,8 @@
 """The guard: freezes a node's armed guests when the node's lease expires (self-fencing).
 
+A VM is armed while its node has promised to fence the guest when the node's lease expires. Only an
+armed VM fails over automatically.
+
 The guard runs as its own service, `blixard-guard`, so that fencing still works when blixardd or
 libvirtd hangs. This package therefore uses only the standard library, and imports no module after
 startup, because an upgrade replaces the files of a running guard.

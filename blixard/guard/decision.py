@@ -1,4 +1,8 @@
-"""Decides which guests to freeze, thaw and kill, and whether to feed the watchdog. Pure."""
+"""Decides which guests to freeze, thaw and kill, and whether to feed the watchdog. Pure.
+
+A *guarded* guest may run only until the node's lease expires. A *lost* guest belongs to a VM that
+has moved to another node. A guest is *forbidden* while it must not run.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,11 @@ def guests_to_kill(instructions: Instructions, forbidden: frozenset[str]) -> fro
 def unfenced_guests(
     instructions: Instructions, running: frozenset[str], killed: frozenset[str]
 ) -> frozenset[str]:
-    """Return the forbidden guests that may still write. A shared guest must have exited."""
+    """Return the forbidden guests that may still write.
+
+    A guest with disks on a shared pool is included until its process has exited, because even a
+    killed process can have writes in flight.
+    """
     return running | (killed & instructions.shared)
 
 

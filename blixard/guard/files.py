@@ -18,7 +18,7 @@ from blixard.guard.messages import Instructions, Status
 
 
 def boottime() -> float:
-    """Return the time on the clock of leases, which also advances while the host is suspended."""
+    """Return CLOCK_BOOTTIME, which leases use because it advances while the host is suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
@@ -43,7 +43,7 @@ class GuardFiles:
         self._write("instructions", messages.encode_instructions(instructions, self._boot_id))
 
     def read_status(self) -> Status | None:
-        """Return the guard's last status during this boot, or None if there is no readable one."""
+        """Return the guard's last status during this boot, or None if no status can be read."""
         try:
             text = (self._directory / "status").read_text(encoding="utf-8")
             return messages.decode_status(text, self._boot_id)

@@ -97,7 +97,7 @@ def encode_instructions(instructions: Instructions, boot_id: str) -> str:
 
 
 def decode_instructions(text: str, boot_id: str) -> Instructions:
-    """Parse the instructions file. Instructions from another boot are empty.
+    """Parse the instructions file. Instructions from another boot are treated as empty.
 
     :raises ValueError: if the text is malformed.
     """

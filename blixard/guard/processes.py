@@ -1,6 +1,6 @@
 """Finds and signals the QEMU processes of guests, without libvirt. Source: proc(5).
 
-The processes are searched again each time, which also finds a guest that was started by hand.
+Each call scans /proc again, so a guest that was started by hand is found too.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class QemuProcesses:
                 # Check the name first: reading the command line of a hung process can block.
                 if not stat.name.startswith(_QEMU_NAMES):
                     continue
-                # A killed process loses its command line at once, although a thread may wait for
-                # a write for much longer. The process counts until all threads have exited.
+                # A killed process loses its command line at once, although a thread may wait for a
+                # write for much longer. The process counts as alive until all threads have exited.
                 uuid = _guest_uuid(pid) or self._known.get((pid, stat.start_time), "")
                 if uuid in uuids and (states := set(_thread_states(pid)) - _EXITED):
                     known[pid, stat.start_time] = uuid
@@ -80,7 +80,8 @@ def combined_state(thread_states: Collection[bytes]) -> ProcessState:
     """Return the state of a process, given the state letters of its threads.
 
     A thread that waits for a disk stops only after that wait. Once another thread has stopped, the
-    kernel does not let the waiting thread return to user space, so a slow disk resets no host.
+    kernel does not let the waiting thread return to user space, so the process counts as stopped. A
+    slow disk therefore does not cause a watchdog reset.
     """
     live = set(thread_states) - _EXITED
     if live & _STOPPED:

@@ -71,7 +71,7 @@ class Guard:
         try:
             processes = self._processes.find(relevant) if relevant else []
         except OSError as error:
-            # The guests may be running, so only a valid lease lets the host stay up.
+            # The guests may be running, so feed the watchdog only while the lease is valid.
             self._report("processes", f"cannot examine the guests' processes: {error}")
             if lease_holds(instructions, self._clock()):
                 self._feed()
@@ -159,7 +159,9 @@ class Guard:
     def _configure(self, request: WatchdogRequest) -> None:
         watchdog = self._watchdog
         if watchdog.is_open and self.instructions.guarded and self.status.timeout_seconds:
-            return  # The cluster relies on the timeout that the lease states.
+            # Do not reconfigure the watchdog while guests are guarded. The leader computes its wait
+            # before a failover from the timeout that is recorded in the lease.
+            return
         if watchdog.is_open and request.device != self.status.device:
             self.status = self.status._replace(device="", timeout_seconds=0)
             watchdog.close()
@@ -187,7 +189,10 @@ class Guard:
             self._report("status", "")
 
     def _report(self, subject: str, problem: str) -> None:
-        """Log a problem once, and not at every check. An empty `problem` means that it is over."""
+        """Log a problem once, and not at every check.
+
+        An empty `problem` clears the last problem.
+        """
         if problem and problem != self._problems.get(subject):
             _log.warning(problem)
         self._problems[subject] = problem
