@@ -385,12 +385,14 @@ class Backend(
 
         A network that no guest on this host has needed yet is skipped.
 
-        :returns: an error message for each part that failed, keyed by the network's name if the
-            part is an existing network.
+        :returns: an error message for each failure. If the failure concerns an existing network,
+            the key is that network's name.
         """
 
     def set_fenced(self, uuids: frozenset[str]) -> None:
-        """Name the guests that the guard has frozen. May be called before open().
+        """Set the guests that the guard (the self-fencing service) has frozen.
+
+        May be called before open().
 
         Calls for these guests raise UNAVAILABLE without reaching the hypervisor. For each guest
         that leaves the set, the backend sends an event and corrects the guest's clock.

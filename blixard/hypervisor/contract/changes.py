@@ -68,7 +68,10 @@ class ChangesBackend(Protocol):
         """
 
     async def create_rollback_point(self, path: str) -> None:
-        """Durably record the content of an unattached disk, and drop the disk's checkpoints."""
+        """Durably record the content of an unattached disk, and drop the disk's checkpoints.
+
+        The recorded content is the disk's rollback point, to which `roll_back` returns the disk.
+        """
 
     async def roll_back(self, path: str) -> None:
         """Durably return an unattached disk to its rollback point. The rollback point is kept.
@@ -90,7 +93,7 @@ class ChangesBackend(Protocol):
     async def keep_replica(self, uuid: str, directory: str) -> bool:
         """Delete the rollback points of a domain that has arrived, if it has any.
 
-        Returns False if that is impossible before the guest has run.
+        Returns False if the rollback points cannot be deleted until the guest has run.
         """
 
 

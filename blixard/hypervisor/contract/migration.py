@@ -20,7 +20,7 @@ from blixard.model.errors import BlixardError, Code
 UNRESPONSIVE_FIELD = "process"
 """The `field` of errors about a guest whose process hangs."""
 MIXED_POOLS = "it has snapshots, and only some of its disks are on shared pools"
-"""Why such a guest can only migrate offline."""
+"""Why a guest with snapshots, and with both shared and local disks, can only migrate offline."""
 
 
 class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):

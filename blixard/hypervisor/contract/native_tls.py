@@ -22,7 +22,10 @@ from blixard.model.formats.tunnel_offer import TunnelOffer
 NATIVE_FIELD = "native_tls"
 """The `field` of the errors that rule out native TLS, but not the tunnel."""
 BUSY_SECONDS = 20.0
-"""How long a migration waits for other migrations to start, before it gives up native TLS."""
+"""How long a migration waits for the host's certificate directory before it uses the tunnel.
+
+Other migrations hold that directory while they start.
+"""
 
 Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
 
@@ -35,7 +38,7 @@ class PortPair(NamedTuple):
 
 
 class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the target awaits a probe. `host` is empty for the target's own address."""
+    """Where the target listens for a probe. An empty `host` means the target's own address."""
 
     host: str
     ports: PortPair

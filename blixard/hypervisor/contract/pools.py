@@ -37,8 +37,9 @@ class PoolBackend(Protocol):
         the copy, so both files are equal until `finish_disk_move`. Returns False if the guest uses
         the source and no copy is in progress, for example because `on_progress` returned False.
 
-        After an error or a cancellation, call this method with `may_start` False to reach one of
-        those two states. The copy of an active guest's disk has no snapshots and no checkpoints.
+        After an error or a cancellation, call this method with `may_start` False to reach the state
+        that either return value describes. The copy of an active guest's disk has no snapshots and
+        no checkpoints.
         """
 
     async def finish_disk_move(self, uuid: str, directory: str) -> None:
@@ -48,7 +49,7 @@ class PoolBackend(Protocol):
         """Return the metadata of a domain's snapshots, which the disks do not contain."""
 
     async def import_snapshots(self, domain: Domain, metadata: bytes) -> None:
-        """Store the result of `export_snapshots` on another host, before the domain is defined.
+        """Store the metadata that another host has exported. Call this before `define`.
 
         `restore_snapshots` then makes the snapshots usable.
         """

@@ -28,11 +28,11 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, image_sandbox
 
 ROLLBACK_POINT = "blixard/rollback"
-"""The name of the internal snapshot. The slash keeps it distinct from every user's snapshot."""
+"""The name of the internal snapshot. No user's snapshot can have a slash in its name."""
 NOT_FOUND_TEXTS = ("not found", "does not exist", "Can't find")
 """Parts of QEMU's error messages for a missing internal snapshot."""
 
-_TIMEOUT_SECONDS = 86_400  # only a backstop: the time grows with the disk
+_TIMEOUT_SECONDS = 86_400  # a generous limit, because the duration grows with the disk's size
 
 
 async def commit(changes: Path, disk: Path) -> None:
@@ -75,7 +75,8 @@ async def create_rollback_point(path: Path) -> None:
 
 async def roll_back(path: Path) -> None:
     """Implement `ChangesBackend.roll_back`."""
-    # The bitmaps came with the migration, and would not record the changes of the rollback.
+    # Drop the bitmaps that the migration brought, because they would not record the blocks that the
+    # rollback changes.
     await bitmap_files.drop(path, bitmap_files.is_checkpoint_bitmap)
     await _run_snapshot_command(path, "-a", ROLLBACK_POINT)
 

@@ -87,7 +87,7 @@ async def create_atomically(
     """Run `work` in an empty directory, and remove all of its files unless it returns True."""
     directory = Path(domain.directory)
     copies = [Path(path) for path in (*clone_source.volumes.values(), domain.overlay.path)]
-    root_directory = copies[-1].parent  # differs from `directory` in a storage pool
+    root_directory = copies[-1].parent  # differs from `directory` if the disk is in a pool
 
     def clear() -> None:
         for copy in copies:

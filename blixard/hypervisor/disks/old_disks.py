@@ -30,8 +30,8 @@ def set_aside(
 ) -> OldDisks:
     """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
 
-    The VM's other files are removed only if no layout has a disk, because a disk in a pool needs
-    files in the data directory, such as the UEFI variables.
+    The VM's other files are kept if a disk is found in any of the `layouts`, because even a disk in
+    a pool needs files in the data directory, such as the UEFI variables.
 
     :param layouts: the data directory and the local pools.
     :param volumes: the name of each volume, by UUID.

@@ -29,7 +29,7 @@ class _Entry(NamedTuple):
 
 
 def release_id(path: Path, name: str) -> None:
-    """Durably change the ID `name` if it belongs to a snapshot with another name. Blocks.
+    """Durably change the ID of a snapshot whose ID, but not whose name, equals `name`. Blocks.
 
     No process may have the file open. Only the first byte of the ID is replaced, which is atomic.
     The new byte is a punctuation mark, with which no snapshot name begins.
@@ -50,7 +50,7 @@ def release_id(path: Path, name: str) -> None:
 def _unused_id(path: Path, entry: _Entry, entries: list[_Entry]) -> bytes:
     """Return a first byte that makes the entry's ID unique."""
     used = {other.id for other in entries}
-    # QEMU would parse an ID with a sign as a number when it chooses the next ID.
+    # Skip "+" and "-", because QEMU would parse such an ID as a number when it chooses the next ID.
     for mark in string.punctuation.encode().translate(None, b"+-"):
         if bytes([mark]) + entry.id[1:] not in used:
             return bytes([mark])

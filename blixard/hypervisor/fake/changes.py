@@ -1,7 +1,8 @@
 """Implements `blixard.hypervisor.contract.changes` in the fake backend.
 
-A split leaves a copy of each disk under the name of its overlay, because tests write to the disk's
-own path in place of a guest. A rollback point is an empty record in the disk's write log.
+`split_changes` stores the unchanging copy of each disk at the path of the disk's overlay. The
+disk's own path must stay writable, because tests write there to simulate a guest. A rollback point
+is an empty record in the disk's write log.
 """
 
 from __future__ import annotations

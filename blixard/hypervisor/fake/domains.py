@@ -137,7 +137,8 @@ class FakeDomains:
         )
 
     def read_usage_counters(self) -> dict[str, UsageCounters]:
-        return self._usage.read(list(self._records.values()))  # a copy, because this is a thread
+        # Copy the records, because this method runs in a thread while the event loop changes them.
+        return self._usage.read(list(self._records.values()))
 
     def set_fenced(self, uuids: frozenset[str]) -> None:
         for uuid in self._fenced.replace(uuids):

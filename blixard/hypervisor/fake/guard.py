@@ -1,6 +1,7 @@
 """Runs the real guard inside the daemon, with simulated processes and a simulated watchdog.
 
-A fake guest executes nothing, so a cluster of fake nodes can fail VMs over without a guard service.
+The guard is the service that freezes or kills a node's guests when the node's lease expires. A fake
+guest executes nothing, so a cluster of fake nodes can fail VMs over without a guard service.
 """
 
 from __future__ import annotations

@@ -32,7 +32,8 @@ class FakeUsage:
         active = (record for record in records if record.state in ACTIVE_STATES)
         for record in islice(active, GUESTS_MAX):
             boot = record.domain.uuid, record.boots
-            # A new guest has run for a moment, so that its first sample is not empty.
+            # Pretend that a new guest has already run for a moment, so that its first sample is not
+            # empty.
             before = self._counters.get(boot) or UsageCounters(started_at=now - 1, read_at=now - 1)
             counters[boot] = _advance(before, record, now)
         self._counters = counters
@@ -62,7 +63,7 @@ def _advance(before: UsageCounters, record: DomainRecord, now: float) -> UsageCo
 
 
 def _load(uuid: str, resource: str) -> float:
-    """Return the current load, above 0 and at most 1. It continues across migrations."""
+    """Return the current load, above 0 and at most 1. A migration does not reset the wave."""
     seed, now = zlib.crc32(f"{uuid} {resource}".encode()), time.time()
     peak, period_seconds = 0.15 + 0.85 * (seed % 101) / 100, 300 + seed % 601
     slow, fast = math.sin(math.tau * now / period_seconds + seed), math.sin(now / 7 + seed)

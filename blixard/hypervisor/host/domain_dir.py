@@ -90,7 +90,8 @@ def _prepare_pool(domain: Domain) -> None:
 def incoming_domain(domain: Domain) -> Domain:
     """Remove the old disks of a migrating domain from this host. Blocks.
 
-    Shared disks are in use on the source. They are left alone, and the result requires them.
+    Shared disks are in use on the source. These disks are kept, and must exist. If the root disk is
+    shared, the returned domain has `must_exist` set.
     """
     for path in domain.disk_paths:
         if not is_shared(path):

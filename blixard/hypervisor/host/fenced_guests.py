@@ -1,6 +1,7 @@
 """Keeps a backend from calling the hypervisor for guests that the guard has frozen.
 
-A frozen QEMU process does not answer. Each call for such a guest would occupy one of the backend's
+The guard is the service that freezes or kills a node's guests when the node's lease expires. A
+frozen QEMU process does not answer. Each call for such a guest would occupy one of the backend's
 threads and one of libvirtd's workers, until none is left for the other guests.
 """
 

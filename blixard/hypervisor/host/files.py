@@ -69,7 +69,7 @@ def write_private(path: Path, content: bytes) -> None:
 def make_directory(path: Path) -> bool:
     """Create the directory and its parents, and make it traversable. Return True if it is new.
 
-    In a storage pool no parent is created, so nothing is written below a missing mount.
+    In a storage pool no parent is created, so that nothing is written if the pool is not mounted.
     """
     try:
         path.mkdir(parents=enclosing_pool(path) is None)

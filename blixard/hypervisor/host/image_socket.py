@@ -1,8 +1,8 @@
 """Names and removes the Unix socket from which a guest's QEMU reads a streamed image.
 
 libvirt adds no rule for a disk's NBD socket to the guest's AppArmor profile. The path therefore
-matches the rule that `blixard.hypervisor.host.migration_sockets` uses, and is no longer than the
-paths there.
+matches the rule that `blixard.hypervisor.host.migration_sockets` uses, and does not exceed the
+length of that module's paths.
 """
 
 from __future__ import annotations

@@ -51,7 +51,8 @@ def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
 def copy_variables(source: VmFiles, clone: Domain, snapshot: str = "") -> None:
     """Copy the UEFI boot entries and keys from the files in `source` to a clone.
 
-    :param snapshot: take them from this snapshot, if its secure boot setting was the clone's.
+    :param snapshot: copy the entries and keys from this snapshot instead, if the snapshot has the
+    same secure boot setting as the clone.
     """
     file = source.uefi_variables(secure_boot=clone.secure_boot)
     saved = load_for_snapshot(source, snapshot) if snapshot else None
@@ -73,7 +74,7 @@ def restore_variables(files: VmFiles, state: SnapshotBootState) -> None:
 
 
 def store_for_snapshot(files: VmFiles, name: str, state: SnapshotBootState | None) -> None:
-    """Durably store a snapshot's state. None removes it."""
+    """Durably store a snapshot's state. None removes the stored state."""
     content = b"" if state is None else msgspec.msgpack.encode(state)
     write_or_remove(files.snapshot_state(name), content)
 

@@ -2,6 +2,9 @@
 
 Every function blocks, for as long as the mount hangs, and may raise OSError. See
 `blixard.hypervisor.host.layout` for the files.
+
+A node's token is a random ID, which the node writes into the pool as the name of a file. A node
+that finds another node's token has the same file system mounted.
 """
 
 from __future__ import annotations
@@ -74,12 +77,12 @@ def measure(root: Path, node: str, token: str) -> tuple[int, int]:
 
 
 def find_tokens(root: Path, tokens: Mapping[str, str]) -> tuple[str, ...]:
-    """Return those of other nodes' `tokens` that are in the pool."""
+    """Return the given `tokens` of other nodes whose files exist in the pool."""
     return tuple(token for node, token in tokens.items() if _token_file(root, node, token).exists())
 
 
 def describe_error(path: str, error: OSError) -> str:
-    """Return a failed operation on a pool as a problem, with the usual remedy."""
+    """Return the message for a failed file operation in a pool, with the usual remedy."""
     remedy = {
         errno.EROFS: ": mount it writable, and add it to ReadWritePaths= of blixardd.service",
         errno.EACCES: ": export it with no_root_squash",
@@ -89,10 +92,12 @@ def describe_error(path: str, error: OSError) -> str:
 
 
 def _check_shareable(root: Path, token_file: Path, images: str) -> None:
-    # Data in one host's page cache would be invisible to the next host that runs the guest.
+    # Without O_DIRECT, writes could stay in this host's page cache, where the next host that runs
+    # the guest cannot see them.
     if not supports_direct_io(token_file):
         raise _unusable("a shared pool needs a file system that supports O_DIRECT")
-    if os.geteuid() == 0:  # Disks are handed to the users of QEMU and of the sandbox.
+    # Test that chown works, because QEMU's user and the sandbox user must be able to own disks.
+    if os.geteuid() == 0:
         os.chown(token_file, _OTHER_UID, -1)
     note = root / "images.note"
     if not note.exists():

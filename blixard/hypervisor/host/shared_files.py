@@ -1,4 +1,4 @@
-"""Gives a disk file a second name, and separates the two names again. Every function blocks."""
+"""Creates a hard link to a disk file, or replaces a link with a copy. Every function blocks."""
 
 from __future__ import annotations
 

@@ -5,7 +5,8 @@ streaming guest therefore runs on `VmFiles.streaming_disk`, so that the copy end
 `VmFiles.disk`, the path that every other domain uses. Until the copy begins, both paths are hard
 links to one file, whose header already names the local base image.
 
-While `streaming_disk` exists, it holds the guest's data. Removing it commits the switch.
+While `streaming_disk` exists, it holds the guest's data. Removing that file commits the switch to
+the local base image.
 """
 
 from __future__ import annotations
