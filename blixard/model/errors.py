@@ -47,7 +47,7 @@ class Reason(StrEnum):
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first
     VM_MIGRATING = "vm_migrating"  # the VM's migration must end first
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
-    EXEC_INTERRUPTED = "exec_interrupted"  # as VM_MIGRATED; the program may still be running
+    EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs

@@ -11,12 +11,12 @@ from enum import StrEnum
 from blixard.model.base import Value
 
 FIELDS = ("ha", "max_loss_seconds", "on_crash")
-"""The fields of VmSpec that need feature level 15."""
+"""The fields of VmSpec that configure high availability. They require feature level 15."""
 MAX_LOSS_SECONDS_MAX = 7 * 86_400
 VOTERS_MIN = 3
 """With fewer voters, the loss of one host is also the loss of the quorum."""
 SHUTDOWN_LEASES = 10
-"""For how many lease durations armed guests may still run after their host announces a shutdown."""
+"""How long armed guests may run after their host announces a shutdown, in lease durations."""
 
 
 class HaMode(StrEnum):
@@ -38,7 +38,7 @@ class LeaseState(StrEnum):
 
     ACTIVE = "active"
     RELEASED = "released"  # the daemon stopped on a running host, and disarmed all its VMs
-    SHUT_DOWN = "shut_down"  # the host shut down in order; its VMs stay armed
+    SHUT_DOWN = "shut_down"  # the host shut down cleanly; its VMs stay armed
     BANNED = "banned"  # renewals are refused, because the host's power is about to be cut
     EXPIRED = "expired"  # the host is fenced, so its armed VMs may fail over
 

@@ -8,4 +8,8 @@ FIELDS = ("disk_limit_mib_per_second", "disk_limit_iops", "network_limit_mbit_pe
 DISK_MIB_PER_SECOND_MAX = 1_000_000
 DISK_IOPS_MAX = 10_000_000
 NETWORK_MBIT_PER_SECOND_MAX = 25_000
-"""libvirt gives tc a burst of one second's traffic, and tc stores a burst in 32 bits."""
+"""The maximum network rate limit.
+
+A higher rate would overflow, because libvirt sets tc's burst to one second of traffic, and tc
+stores the burst in 32 bits.
+"""

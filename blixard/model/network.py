@@ -15,7 +15,7 @@ VXLAN_PORT = 4789
 VXLAN_OVERHEAD = {4: 50, 6: 70}
 """The bytes that VXLAN adds to each packet, by the IP version that connects the hosts."""
 _VNI_BASE = 6_000_000
-"""Keeps Blixard's VNIs away from the small numbers that administrators choose for their own."""
+"""Keeps Blixard's VNIs away from the small numbers that administrators choose for other VXLANs."""
 
 
 class NetworkKind(StrEnum):
@@ -57,7 +57,7 @@ class NetworkSpec(Value, frozen=True):
 
     @property
     def wiring(self) -> dict[str, object]:
-        """The fields that a host builds its devices from, which cannot change under a guest."""
+        """The fields that determine a host's devices. They are fixed while VMs use the network."""
         return {
             "bridge": self.bridge,
             "vlan": self.vlan,

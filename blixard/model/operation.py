@@ -80,7 +80,9 @@ class ReplicaUse(Value, frozen=True):
 
 
 class ReplicaPlanRecord(Value, frozen=True):
-    """How a migration attempt uses the replica on its target. `reason` says why it does not.
+    """How a migration attempt uses the replica on its target.
+
+    If the attempt does not use the replica, `reason` says why.
 
     :param since: the checkpoint of the replica on the target.
     :param checkpoint: the name of the checkpoint at which the source's disks become a replica.

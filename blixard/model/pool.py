@@ -67,7 +67,8 @@ class PoolRecord(Value, frozen=True):
     """A storage pool in the replicated state. The random `id` is part of its directory's name.
 
     `verified` lists the nodes that may use the pool. In a shared pool, a node is verified once a
-    verified node has seen its token.
+    verified node has found that node's token file (see `PoolReport`), which proves that both nodes
+    see the same file system.
     """
 
     spec: PoolSpec

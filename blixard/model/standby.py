@@ -17,7 +17,7 @@ EVERY_SECONDS_MAX = 86_400
 SLACK_SECONDS = 30
 """A replica is late if its lag exceeds two replication intervals plus this many seconds."""
 FULL = "its disk is full"
-"""Prefix of a replica's error if its node has no disk space for it."""
+"""Prefix of a replica's error if the replica node lacks disk space."""
 DAMAGED = "the copy is damaged"
 """Prefix of a replica's error if it failed verification. Version 0.10.0 uses the same text."""
 

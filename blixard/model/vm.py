@@ -271,9 +271,9 @@ class SnapshotState(StrEnum):
 class VmSnapshot(Value, frozen=True):
     """The public view of a VM snapshot.
 
-    `power` and `disk_mib` are the guest's power state and the root disk's size when it was taken.
-    `memory` is whether it includes the guest's memory. `code` and `message` describe the last
-    error.
+    `power` and `disk_mib` are the guest's power state and the root disk's size when the snapshot
+    was taken. `memory` is whether the snapshot includes the guest's memory. `code` and `message`
+    describe the last error.
     """
 
     name: str = ""

@@ -133,7 +133,8 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
 
     `expired_renewal` marks an automatic failover, from HA_LEVEL on. The lease of the VM's node has
-    expired at that renewal, which replaces `host_is_off`.
+    expired, and the value is the number of the last renewal. The expiry takes the place of
+    `host_is_off`.
     """
 
     uuid: str

@@ -1,6 +1,6 @@
 """The record and commands for a host's baseboard management controller (BMC).
 
-A BMC that reports "off" proves that the host's guests have stopped. The cluster believes a BMC only
+A BMC that reports "off" proves that the host's guests have stopped. The cluster trusts a BMC only
 after a check has shown that the BMC belongs to that host.
 """
 
@@ -71,7 +71,7 @@ class BmcRecord(Value, frozen=True):
 
     @property
     def is_verified(self) -> bool:
-        """Whether the BMC's answers may be believed."""
+        """Whether a check has shown that the BMC belongs to the host, and so can be trusted."""
         return self.state is BmcState.VERIFIED
 
     @property
@@ -104,7 +104,8 @@ class RequestBmcCheck(Value, frozen=True, tag="request_bmc_check"):
 class ReportBmcCheck(Value, frozen=True, tag="report_bmc_check"):
     """Records the result of a check. `state` is None if the host did not respond.
 
-    The previous result then stays valid, because a failed host is what the BMC is for.
+    The previous result then stays valid, because the BMC is needed precisely when its host has
+    failed.
     """
 
     node: str

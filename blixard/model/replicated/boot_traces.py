@@ -16,7 +16,8 @@ ChunkRuns = tuple[tuple[int, int], ...]
 class BootTrace(Value, frozen=True):
     """The chunks of the image `sha256` that a guest read, in the order of their first read.
 
-    A trace only orders a transfer. A wrong trace can slow a boot down, but cannot change any data.
+    A trace only determines the order in which chunks are fetched. A wrong trace can slow a boot
+    down, but cannot change any data.
     """
 
     sha256: str

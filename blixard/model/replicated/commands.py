@@ -229,7 +229,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     drivers_sha256: str | UnsetType = UNSET
 
     def drivers_after(self, vm: VmRecord) -> str | UnsetType:
-        """Return the SHA-256 of the drivers image after the change; an unchanged disc keeps it."""
+        """Return the SHA-256 of the drivers image that the VM has after the change."""
         return vm.drivers_sha256 if self.spec.drivers == vm.spec.drivers else self.drivers_sha256
 
 
@@ -538,7 +538,9 @@ class HoldImage(Value, frozen=True, tag="hold_image"):
 
 
 class DropReplica(Value, frozen=True, tag="drop_replica"):
-    """Requests removal of a node's image replica. The node deletes it once this is accepted.
+    """Requests removal of a node's image replica.
+
+    The node deletes the replica once the command is accepted.
 
     `confirmed` are the other nodes that have just confirmed that their replicas are intact.
     """

@@ -24,7 +24,10 @@ class CrashRecord(Value, frozen=True):
 
 
 class RestartCrashedVm(Value, frozen=True, tag="restart_crashed_vm"):
-    """Starts a VM again whose power request `power_generation` crashed. Proposed by its node."""
+    """Restarts a VM whose guest has crashed. Proposed by the VM's node.
+
+    `power_generation` identifies the power request that started the crashed guest.
+    """
 
     uuid: str
     power_generation: int

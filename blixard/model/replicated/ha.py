@@ -1,4 +1,8 @@
-"""The records and commands of leases and arming. `blixard.model.ha` explains the terms."""
+"""The records and commands of leases and arming. `blixard.model.ha` explains the terms.
+
+The guard is the service that freezes or kills a node's guests when the node's lease expires. The
+guard acts only on the guests that the node has put on the guard's list.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,10 @@ class LeaseRecord(Value, frozen=True):
 
     @property
     def fences_itself(self) -> bool:
-        """Whether the armed guests have certainly stopped `fenced_after_ms` after a renewal."""
+        """Whether the node's armed guests are sure to stop if its lease is not renewed.
+
+        The guests then stop within `fenced_after_ms` of the last renewal.
+        """
         return self.guard and self.watchdog_ms > 0
 
     @property
@@ -65,8 +72,8 @@ class ArmVms(Value, frozen=True, tag="arm_vms"):
     node at that epoch is skipped. `turn` is `LeaseRecord.turn` at the time of the proposal. A
     delayed command therefore cannot arm a VM that the node has since taken off the guard's list.
 
-    `shared` lists the guests that the guard kills instead of freezing them. A VM on a shared pool
-    is armed only if it is in this list.
+    `shared` lists the guests that the guard will kill rather than freeze. A VM on a shared pool is
+    armed only if it is in this list.
     """
 
     epochs: dict[str, int]
@@ -81,10 +88,10 @@ class DisarmVms(Value, frozen=True, tag="disarm_vms"):
 
 
 class ReleaseLease(Value, frozen=True, tag="release_lease"):
-    """Announces that the proposer's daemon stops in order.
+    """Announces that the daemon of the proposing node is shutting down cleanly.
 
-    If the host keeps running, all VMs of the node are disarmed. With `host_shuts_down`, they stay
-    armed, and the host gets more time to return before they fail over.
+    If the host keeps running, all VMs of the node are disarmed. With `host_shuts_down`, the VMs
+    stay armed, and the host gets more time to return before they fail over.
     """
 
     host_shuts_down: bool = False
@@ -111,7 +118,8 @@ class LiftBan(Value, frozen=True, tag="lift_ban"):
 class ExpireLease(Value, frozen=True, tag="expire_lease"):
     """Records that a node is fenced. Refused if the node's newest renewal is not `renewal`.
 
-    For `FencedBy.BMC`, the proposer must read `renewal` before it asks the BMC.
+    For `FencedBy.BMC`, the proposer must read `renewal` before it asks the BMC, so that the command
+    is refused if the host boots and renews its lease after the BMC's answer.
     """
 
     node: str

@@ -35,7 +35,8 @@ class MemberPaths(Value, frozen=True):
 
     `peer_id` is the member's Ed25519 public key (hex). `relays` are the URLs of the relays that the
     member's settings name. A member with a relay need not be behind NAT, so the member measures and
-    reports `tcp_unreachable`: the IDs of the members that answer it over QUIC but not over TCP.
+    reports `tcp_unreachable`: the IDs of the members that this member can reach over QUIC but not
+    over TCP.
     """
 
     peer_id: str
@@ -51,7 +52,8 @@ class MemberRecord(Value, frozen=True):
     ``HOST:PORT`` at which other members reach it.
 
     `witness` is set for a member that only votes. A witness has no hypervisor, no CA key and no key
-    for secrets. It has no record in the nodes table, so nothing can be placed on it.
+    for secrets. The nodes table has no record of a witness, so no VM or replica can be placed
+    there.
     """
 
     name: str

@@ -21,7 +21,11 @@ class DropPool(Value, frozen=True, tag="drop_pool"):
 
 
 class ReportPool(Value, frozen=True, tag="report_pool"):
-    """Reports a pool's state on the proposer. `seen_tokens` are other nodes' tokens in the pool."""
+    """Reports a pool's state on the proposing node.
+
+    `seen_tokens` identifies the token files of other nodes that this node has found in the pool;
+    see `PoolReport`.
+    """
 
     name: str
     id: str
@@ -49,7 +53,10 @@ class BeginDiskMove(Value, frozen=True, tag="begin_disk_move"):
 
 
 class EndDiskMove(Value, frozen=True, tag="end_disk_move"):
-    """Ends a move. If it has `moved`, the copy becomes the disk; otherwise the copy is obsolete."""
+    """Ends a move.
+
+    If `moved` is true, the copy becomes the disk. Otherwise the copy is obsolete.
+    """
 
     disk: DiskRef
     turn: int

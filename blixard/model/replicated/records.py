@@ -200,8 +200,8 @@ class VmRecord(Value, frozen=True):
     def restarts_after_crash(self) -> bool:
         """Whether the node restarts a guest whose process has died.
 
-        The guard kills an armed guest on a shared pool when the lease ends, so such a guest must
-        restart if the node regains its lease before a failover.
+        The guard (the self-fencing service) kills an armed guest on a shared pool when the lease
+        ends, so such a guest must restart if the node regains its lease before a failover.
         """
         is_killed_by_guard = self.spec.ha is HaMode.RESTART and self.location.is_shared
         return is_killed_by_guard or self.spec.on_crash is OnCrash.RESTART

@@ -23,7 +23,10 @@ class Bmc(Value, frozen=True):
 
 
 class SetNodeBmcRequest(Value, frozen=True):
-    """Replaces all settings. `password` may be empty if at most `power_off` changes."""
+    """Replaces all settings.
+
+    `password` may be empty if no setting other than `power_off` changes.
+    """
 
     name: str = ""
     settings: BmcSettings = BmcSettings()

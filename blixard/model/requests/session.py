@@ -14,7 +14,8 @@ class BrowserSession(Value, frozen=True):
 
     `kind` and `name` identify the user in policies and in the audit log. `kind` is ``oidc`` after
     single sign-on, ``link`` for a link that was created on a Unix socket, and ``token`` or
-    ``certificate`` for a link that was created with one. RevokeToken with `id` ends the session.
+    ``certificate`` for a link that was created with that kind of credential. RevokeToken with `id`
+    ends the session.
     """
 
     id: str = ""

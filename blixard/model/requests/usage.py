@@ -30,7 +30,7 @@ class UsageRange(StrEnum):
         return _RESOLUTIONS[self][1]
 
 
-# These numbers also define the layout of the history files (`blixard.usage.ring_file`).
+# These numbers also define the layout of the history files (`blixard.usage.rings`).
 _RESOLUTIONS = {
     UsageRange.HOUR: (USAGE_SAMPLE_SECONDS, 360),
     UsageRange.DAY: (300, 288),
@@ -102,7 +102,7 @@ class GetUsageReply(Value, frozen=True):
 
 
 class ListUsageRequest(Value, frozen=True):
-    """Filters: all given ones must match. `limit` is the largest number of VMs; 0 is no limit."""
+    """A VM must match all given filters. `limit` is the maximum number of VMs; 0 is no limit."""
 
     vm_names: tuple[str, ...] = ()
     node: str = ""

@@ -29,8 +29,8 @@ class UpdateVmRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; empty applies all non-empty fields.
 
     `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline to
-    use from the next start; None keeps it. `home` is the new home node; '*' removes the home node,
-    and empty keeps it.
+    use from the next start; None keeps the baseline. `home` is the new home node; '*' removes the
+    home node, and an empty value keeps the home node.
     """
 
     spec: VmSpec = VmSpec()
@@ -142,7 +142,7 @@ class GetVmStatusRequest(Value, frozen=True):
 
 
 class ListVmsRequest(Value, frozen=True):
-    """Filters: all given ones must match; empty ones match everything."""
+    """A VM must match all given filters. An empty filter matches every VM."""
 
     node: str = ""
     labels: dict[str, str] = {}

@@ -204,7 +204,8 @@ class BrowseVmBackupRequest(Value, frozen=True):
 class BrowseVmBackupReply(Value, frozen=True):
     """`file` is the file at the path, and `files` are its entries if it is a directory.
 
-    `backup` and `partition` are those that were read, and `partitions` are all those of the disk.
+    `backup` and `partition` identify the backup and the partition that were read. `partitions`
+    lists all partitions of the disk.
     """
 
     backup: str = ""

@@ -54,7 +54,7 @@ class GetVolumeRequest(Value, frozen=True):
 
 
 class ListVolumesRequest(Value, frozen=True):
-    """Filters: all given ones must match; empty ones match everything."""
+    """A volume must match all given filters. An empty filter matches every volume."""
 
     node: str = ""
     vm: str = ""

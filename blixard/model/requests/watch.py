@@ -93,7 +93,11 @@ class VmSummary(Value, frozen=True):
 
 
 class RemovedResources(Value, frozen=True):
-    """VMs by UUID, operations by ID, images by ``NAME:VERSION``, and the others by name."""
+    """Identifies the removed resources.
+
+    The key is the UUID for a VM, the ID for an operation, ``NAME:VERSION`` for an image, and the
+    name for any other resource.
+    """
 
     nodes: tuple[str, ...] = ()
     vms: tuple[str, ...] = ()

@@ -23,7 +23,7 @@ class GroupGrant(NamedTuple):
 
 def parse_grant(text: str) -> GroupGrant | None:
     """Parse ``GROUP=ROLE`` or ``GROUP=ROLE:TENANT``. Return None if the text is invalid."""
-    # The last "=" separates, because a group can be an LDAP name such as cn=ops,dc=example.
+    # Split at the last "=", because a group can be an LDAP name such as cn=ops,dc=example.
     group, _, access = text.rpartition("=")
     role, colon, tenant = access.partition(":")
     if not group or not group.isprintable() or role not in ROLES:
@@ -43,7 +43,7 @@ def access_of(
 
     A session has one role for all its tenants. The first matching grant determines the role, and
     only grants of that role add tenants. Otherwise a viewer of all tenants who operates one tenant
-    would become an operator of all.
+    would become an operator of all tenants.
     """
     matching = [grant for grant in grants if grant.group in groups]
     if not matching:
