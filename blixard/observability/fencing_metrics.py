@@ -1,4 +1,4 @@
-"""Defines the metrics of BMCs and of the witness."""
+"""Defines the metrics of BMCs and of the witness (a voter that runs no VMs)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defines the metrics of a node's lease and guard."""
+"""Defines the metrics of a node's lease and of its guard (the self-fencing service)."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from blixard.model.volume import MIB
 
 
 class PoolMetrics:
-    """Metrics per storage pool, as this node sees it. The sizes are 0 while it is unavailable."""
+    """The metrics of each storage pool on this node. An unavailable pool has sizes of 0."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, labelnames=("pool",), registry=registry)
