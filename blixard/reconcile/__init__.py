@@ -9,7 +9,7 @@ Start with `blixard.reconcile.vm.loop`, `blixard.reconcile.vm.worker` and
 
 A request to start a VM takes this path once its command is applied:
 
-1. `ReconcileLoop` sees the new revision of the VM's record and wakes the VM's `Worker`.
+1. `ReconcileLoop` sees the new revision of the VM's record and wakes the VM's `VmWorker`.
 2. The worker takes the VM's lock and reads the domain's observed state from the hypervisor.
 3. `plan` compares the record with the observation and returns one step, here START.
 4. The worker makes sure that the image is on this node and that the node has the run permit (the

@@ -1,4 +1,7 @@
-"""The interface between the VM loops and the node's guard. See `blixard.reconcile.ha`."""
+"""The interface between the VM loops and the node's guard. See `blixard.reconcile.ha`.
+
+The guard is the service that freezes or kills a node's guests when the node's lease expires.
+"""
 
 from __future__ import annotations
 

@@ -35,8 +35,8 @@ class ReconcilePorts:
     """Access to the replicated state, the hypervisor and this node's files.
 
     `read_index` returns once the local state includes everything committed before the call.
-    `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION.
-    `files` has a VM's paths in the data directory, and `pools.paths` those of disks in any pool.
+    `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION. `files` has
+    a VM's paths in the data directory, and `pools.paths` has the paths of disks in any pool.
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait

@@ -9,8 +9,9 @@ from weakref import WeakValueDictionary
 class VmLocks:
     """A lock for each VM, which exists only while it is in use.
 
-    A worker holds the lock for each round, and an operation for each step. Both read the newest
-    record while they hold the lock, so neither executes a plan made before the other's step.
+    A worker holds the lock for each round, and an operation holds the lock for each step. Both read
+    the newest record while they hold the lock, so neither executes a plan made before the other's
+    step.
     """
 
     def __init__(self) -> None:

@@ -116,7 +116,8 @@ async def _take_backup(
             job = _BackupJob(ports, uuid, handle, progress)
             return await job.run(listed.backup, listed.schedule, full=full)
 
-    await _wait_for_local_image(ports, uuid)  # without a slot, which other VMs can use meanwhile
+    # Wait before taking a backup slot, so that other VMs can use the slot meanwhile.
+    await _wait_for_local_image(ports, uuid)
     async with lock, stores.backup_slots[store]:
         try:
             result = await attempt(full=full)

@@ -40,7 +40,8 @@ class _RunningJob:
         self._bytes = (0, 0)
 
     def on_progress(self, done_bytes: int, total_bytes: int | None) -> None:
-        self._bytes = (done_bytes, total_bytes or 0)  # one assignment, because threads call this
+        # Set both values in one assignment, because other threads call this method.
+        self._bytes = (done_bytes, total_bytes or 0)
         if self._progress is not None:
             self._progress(done_bytes, total_bytes)
 

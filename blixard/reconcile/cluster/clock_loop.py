@@ -112,7 +112,7 @@ class ClockLoop:
         """Transfer leadership to a voter with a correct clock. Without such a voter, do nothing."""
         if not status.is_leader:
             return
-        # A witness would transfer leadership back.
+        # Skip a witness (a voter that runs no VMs), which would transfer leadership back.
         full_voters = {voter.id for voter in self._ports.state().voters() if voter.is_full_voter}
         successors = [
             (progress.matched, member_id)

@@ -112,10 +112,10 @@ def _remaining_steps(
 def witness_step(
     state: ClusterState, status: RaftStatus, followers: Mapping[int, MemberProgress]
 ) -> TransferLeadership | None:
-    """Return the transfer that is due if the leader is a witness and another voter can take over.
+    """Return a leadership transfer if the leader is a witness and another voter can take over.
 
-    Until then the witness changes the configuration like any leader, because its successor may
-    still have to be promoted.
+    A witness is a voter that runs no VMs. Until the transfer, the witness changes the configuration
+    like any leader, because its successor may still have to be promoted.
     """
     leader = state.member_by_id(status.node)
     if leader is None or not leader.is_witness:

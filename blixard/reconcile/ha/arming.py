@@ -1,7 +1,9 @@
 """Decides which guests a node's guard lists, and which VMs the node arms and disarms. Pure.
 
-The state may call a VM armed only while the guard lists the guest. A VM therefore passes through
-these steps, each of which must be complete before the next:
+The guard is the service that fences the guests on its list when the node's lease expires. The
+leader fails an *armed* VM over after that expiry, so the replicated state may mark a VM as armed
+only while the guard lists the guest. A VM therefore passes through these steps, each of which must
+be complete before the next:
 
 1. The guard opens the watchdog, and the node renews its lease with the device's real timeout.
 2. The node lists the guest, and the guard acknowledges the list.
@@ -26,7 +28,7 @@ from blixard.state.ha.requirements import arming_blocker
 
 
 class Ability(Value, frozen=True):
-    """A node's ability to fence itself, as its renewals state it."""
+    """A node's ability to fence itself, which the node reports in each renewal of its lease."""
 
     guard: bool = False
     watchdog_ms: int = 0
@@ -94,10 +96,11 @@ def is_lost(state: ClusterState, node: str, uuid: str) -> bool:
 
 
 def with_lost_guests(instructions: Instructions, state: ClusterState, node: str) -> Instructions:
-    """Return the instructions in which each guarded guest whose VM has left the node is lost.
+    """Return the instructions, with a guarded guest marked as lost if its VM has left the node.
 
-    Apply this together with every extension of the deadline and every removal from the list.
-    Otherwise the guard would thaw a guest that has failed over.
+    The guard kills lost guests. Call this function together with every extension of the deadline
+    and every removal from the guard's list. Otherwise the guard would thaw a guest that has failed
+    over.
     """
     lost = frozenset(uuid for uuid in instructions.guarded if is_lost(state, node, uuid))
     return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
@@ -106,7 +109,8 @@ def with_lost_guests(instructions: Instructions, state: ClusterState, node: str)
 def can_be_listed(vm: VmRecord, instructions: Instructions, *, kills_shared: bool) -> bool:
     """Return whether the guard can fence the guest as its pool requires.
 
-    A guest whose root disk has moved to or from a shared pool is disarmed and listed again.
+    The guard must kill a guest on a shared pool, and freezes any other guest. A guest whose root
+    disk has moved to or from a shared pool is therefore disarmed and listed again.
     """
     if vm.location.is_shared and not kills_shared:
         return False
@@ -143,7 +147,7 @@ def plan_arming(
         and not arming_blocker(state, vm, now_ms)
         and can_be_listed(vm, instructions, kills_shared=kills_shared)
     }
-    # Listing a running guest without a lease would freeze the guest.
+    # The guard would freeze a running guest that is listed while the node has no valid lease.
     is_ready = (
         acknowledged
         and instructions.watchdog is not None
@@ -153,7 +157,8 @@ def plan_arming(
     unlisted = wanted - instructions.guarded - instructions.lost
     unarmed = (wanted & instructions.guarded) - armed if is_ready else set()
     return ArmingPlan(
-        # After a boot of the host, VMs are still armed although the guard's list is empty.
+        # List an armed VM's guest even if the node is not ready. After a boot of the host, VMs are
+        # still armed although the guard's list is empty.
         to_list=frozenset(unlisted if is_ready else unlisted & armed),
         to_arm={uuid: owned[uuid].permit_epoch for uuid in unarmed},
         to_disarm=frozenset((instructions.guarded | armed) - wanted),

@@ -28,8 +28,8 @@ CONCURRENT_CHECKS = 4
 def checking_node(state: ClusterState, node: str) -> str:
     """Return the node that checks the BMC of `node`.
 
-    That is another voter if possible. Only voters use the BMC, and a host often cannot reach its
-    own BMC through a network port that both share.
+    Another voter is preferred, because only voters use the BMC, and because a host often cannot
+    reach its own BMC through a network port that the host and the BMC share.
     """
     others = (
         voter.name
@@ -86,7 +86,8 @@ class BmcCheckLoop:
         async with self._slots:
             report = await self._check(bmc)
         if report.state is None and not bmc.check_requested:
-            return  # Nobody waits for the result, and the next poll tries again.
+            # Do not report a skipped check that nobody requested. The next poll tries again.
+            return
         if report.state is not BmcState.VERIFIED:
             _log.warning("BMC check failed", node=bmc.node, reason=report.message)
         try:
@@ -99,7 +100,8 @@ class BmcCheckLoop:
             host_ids = await self._ports.hardware_ids(bmc.node)
             result = await controller.check(self._ports.login(bmc), host_ids)
             if result.state is not BmcState.VERIFIED:
-                # If the host has failed meanwhile, the BMC's "off" or silence is not its fault.
+                # Check that the host still responds. If the host has just failed, even the right
+                # BMC may report "off" or not respond, so the check is skipped instead of failed.
                 await self._ports.hardware_ids(bmc.node)
         except BlixardError as error:
             message = f"the check was skipped: {error.message}"

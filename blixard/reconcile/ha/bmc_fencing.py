@@ -1,6 +1,10 @@
-"""Expires the lease of a silent node early, once the node's BMC confirms that the host is off.
+"""Expires a node's lease early, once the node's BMC confirms that the host is off.
 
-A BMC that is silent, unverified or refuses a command changes nothing: the lease then decides.
+The leader asks the BMC when the node stops renewing its lease. If the BMC does not respond, is
+unverified or refuses a command, the lease can expire only by its normal timeout.
+
+Before the leader cuts a host's power, it *bans* the node: the cluster then refuses the node's
+renewals.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ POWER_OFF_RETRY_SECONDS = 30.0
 
 
 async def ask_bmc(ports: BmcPorts, query: BmcQuery) -> None:
-    """Carry out one query of the leader. This can take minutes, so run it in a task of its own.
+    """Query a BMC for the leader. The call can take minutes, so run it in a separate task.
 
     :raises BlixardError: if a ban cannot be lifted. The next query tries again.
     """
@@ -63,7 +67,11 @@ async def _fence(ports: BmcPorts, bmc: BmcRecord, query: BmcQuery) -> str:
 
 
 async def _power_off(login: Login, hardware_id: str) -> None:
-    """Cut the power. Only the read-back counts, whatever the BMC answers to the command."""
+    """Cut the power.
+
+    Success depends only on the power state that is read afterwards, and not on the BMC's reply to
+    the command.
+    """
     failure = login.error("the host is still on after the command to power it off")
     try:
         await fence_agents.power_off(login)

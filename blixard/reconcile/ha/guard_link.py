@@ -1,4 +1,7 @@
-"""The daemon's view of its guard: the instructions that it has given, and the guard's status."""
+"""Tracks the instructions that the daemon has given to the guard, and the guard's status.
+
+The guard is the service that freezes or kills a node's guests when the node's lease expires.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class GuardLink:
 
     `acknowledged` holds the newest instructions that the guard is known to enforce.
 
-    :param clock: the clock of leases.
+    :param clock: the clock that lease deadlines refer to (CLOCK_BOOTTIME).
     """
 
     def __init__(self, channel: GuardChannel, clock: Callable[[], float]) -> None:
@@ -66,7 +69,10 @@ class GuardLink:
             self.acknowledged = self.instructions
 
     def frozen_guests(self) -> frozenset[str]:
-        """Return the guests that are frozen or about to be. Lost guests are killed instead."""
+        """Return the guests that are frozen or about to be frozen.
+
+        Guests whose VMs have left this node are omitted, because the guard kills those guests.
+        """
         frozen = frozenset() if self.lease_holds else self.instructions.guarded
         if self.status is not None and self.status.is_current(self.clock()):
             frozen |= self.status.frozen - self.instructions.lost - self.acknowledged.lost
@@ -81,7 +87,8 @@ class GuardLink:
         if new == old:
             return
         if new._replace(deadline=old.deadline) != old:
-            # The status counts too, because the guard keeps its instructions if the file is lost.
+            # Also exceed the serial number in the guard's status. If the instructions file was
+            # lost, the guard still enforces instructions with that number.
             last = max(old.serial, self.status.serial if self.status is not None else 0)
             new = new._replace(serial=last + 1)
         try:

@@ -1,7 +1,10 @@
 """The leader's side of high availability: expires leases, and fails the armed VMs over.
 
-The loop runs on every node, because each node measures the silence of the others. It proposes
-commands only while its node is the leader. All decisions are in `blixard.scheduler.ha`.
+The loop runs on every node, because each node measures the time since the other nodes last renewed
+their leases. The loop proposes commands only while its node is the leader. All decisions are in
+`blixard.scheduler.ha`.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -30,7 +33,10 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 0.25
-"""The interval of the checks while any VM is armed. It adds twice to a failover's time."""
+"""The interval of the checks while any VM is armed.
+
+A failover is delayed by up to twice this interval.
+"""
 IDLE_SECONDS = 1.0
 RETRY_SECONDS = 1.0
 """The pause after a failed proposal."""
@@ -65,8 +71,8 @@ class HaPorts:
 class HaLeaderLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    Proposals and BMC queries run in tasks of their own. If they delayed the checks, the delay would
-    count as an outage of the cluster.
+    Proposals and BMC queries run in tasks of their own. These calls must not delay the checks,
+    because a long gap between two checks counts as an outage of the cluster.
     """
 
     def __init__(self, ports: HaPorts, *, on_failure: Callable[[BaseException], None]) -> None:

@@ -3,6 +3,9 @@
 The loop needs no hypervisor and starts before the daemon connects to libvirtd, because libvirtd may
 be waiting for a frozen guest. A node without highly available VMs reports once whether it can fence
 itself, and then proposes nothing. `blixard.reconcile.ha.arming` makes the decisions.
+
+The guard is the service that freezes or kills a node's guests when the node's lease expires. A VM
+is armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -40,10 +43,17 @@ _log = structlog.get_logger(__name__)
 ACKNOWLEDGE_POLL_SECONDS = 0.05
 ACTIVE_POLL_SECONDS = 0.5
 IDLE_POLL_SECONDS = 5.0
-"""How often the guard's status is read: while an answer is due, with HA VMs, and without any."""
+"""The three intervals at which the guard's status is read.
+
+The first applies while the guard has yet to acknowledge new instructions, the second while the node
+has highly available VMs, and the third otherwise.
+"""
 RETRY_SECONDS = 1.0
 WAIT_SECONDS = 10.0
-"""How long other loops wait for the guard, and a stopping daemon for its last command."""
+"""How long other loops wait for the guard.
+
+A stopping daemon waits equally long for its last command to be applied.
+"""
 
 
 class LeaseLoop:
@@ -60,7 +70,8 @@ class LeaseLoop:
         self._arming_task: asyncio.Task[None] | None = None
         self._wakeup = asyncio.Event()
         self._pass_done = asyncio.Event()
-        # After a restart, the local state can be older than the one that the instructions reflect.
+        # After a restart, the local state can be older than the state from which the guard's
+        # instructions were derived.
         self._is_caught_up = False
         self._is_closed = False
         self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
@@ -114,13 +125,14 @@ class LeaseLoop:
             return
         instructions = self._with_lost_guests()
         if shuts_down:
-            # libvirt shuts the remaining guests down next, which can take longer than a lease.
+            # Extend the deadline, because libvirt shuts the remaining guests down next, and that
+            # can take longer than one lease duration.
             deadline = sent_at + SHUTDOWN_LEASES * self._ports.lease_seconds
             self._instruct(instructions._replace(deadline=deadline))
         else:
             self._instruct(instructions._replace(guarded=frozenset(), watchdog=None))
 
-    # `Fencing`.
+    # The methods of the `Fencing` protocol.
 
     def is_frozen(self, uuid: str) -> bool:
         return uuid in self.frozen
@@ -233,7 +245,7 @@ class LeaseLoop:
             self._on_frozen(frozen)
 
     def _needs_lease(self) -> bool:
-        """Return whether the node lists guests, or has VMs that it may soon arm."""
+        """Return whether the guard lists any guest, or the node has VMs that it may soon arm."""
         if self.guard.instructions.guarded:
             return True
         return bool(self._vms.vms) and self.guard.is_running and not self._ports.state().ha_disarmed
@@ -339,8 +351,9 @@ class LeaseLoop:
         last_at, last_ability = self._last_renewal
         if now - last_at < ports.renewal_seconds and ability == last_ability:
             return
-        # A renewal can take effect although this node never learns of that. The longer deadline of
-        # a cancelled host shutdown must therefore end first.
+        # A cancelled host shutdown leaves the guard with an extended deadline. Shorten that
+        # deadline before renewing: the renewal returns the leader to the normal timeout, and can be
+        # committed even if this node never gets the reply.
         deadline = now + ports.lease_seconds
         if self.guard.instructions.deadline > deadline:
             self._instruct(self.guard.instructions._replace(deadline=deadline))
@@ -368,8 +381,9 @@ class LeaseLoop:
             self._is_caught_up = True
             extend(self._with_lost_guests())
 
-        # Only the log says which VMs have failed over, so a node that does not receive the log may
-        # keep a lease but not regain one. Its frozen guests then fail over instead of waiting.
+        # Renew through other members only while the lease is still valid. A node that does not
+        # receive the log cannot know which VMs have failed over, so that node must not regain an
+        # expired lease. The VMs of its frozen guests then fail over instead of waiting.
         def may_forward() -> bool:
             return self.guard.lease_holds and bool(self.guard.instructions.guarded)
 

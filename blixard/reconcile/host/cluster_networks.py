@@ -25,7 +25,7 @@ class _Attachment(NamedTuple):
 class ClusterNetworkView:
     """Returns the cluster networks for the newest state. May be called from any thread.
 
-    The result is the same object until something changes that concerns a network. Only the VMs that
+    The result is the same object until something changes that affects a network. Only the VMs that
     have changed are read, because most changes of the state are status reports.
     """
 
@@ -99,7 +99,8 @@ class ClusterNetworkView:
 def _attachment(state: ClusterState, vm: VmRecord | None) -> _Attachment | None:
     if vm is None or not (nics := [nic for nic in vm.spec.nics if nic.network in state.networks]):
         return None
-    # A migrating guest resumes on the target before the state records its new node.
+    # Include a migration's target, because the guest resumes there before this node's state records
+    # the VM's new node.
     operation = state.operations.get(vm.moving) if vm.moving else None
     ends = () if operation is None else (operation.source, operation.target)
     return _Attachment(vm.name, tuple(nics), frozenset({vm.node, *ends}))

@@ -21,7 +21,10 @@ _log = structlog.get_logger(__name__)
 
 BLOCKED_POLL_SECONDS = 1.0
 REFUSED_RETRY_SECONDS = 60.0
-"""The pause after a refusal, such as for lack of memory. Each refusal is an audit record."""
+"""The pause after a refused restart, for example for lack of memory.
+
+The pause is long because each refusal adds an audit record.
+"""
 
 
 class CrashRestartLoop:
@@ -70,7 +73,7 @@ class CrashRestartLoop:
                     )
 
     async def _restart(self, command: RestartCrashedVm, delay_seconds: float) -> None:
-        """Propose the restart after the delay, and retry for as long as the VM waits for it."""
+        """Propose the restart after the delay, and retry for as long as the restart is pending."""
         ports = self._ports
         while True:
             await asyncio.sleep(delay_seconds)

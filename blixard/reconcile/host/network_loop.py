@@ -61,7 +61,10 @@ class NetworkLoop:
         await cancel_all(*self._tasks)
 
     async def _watch(self) -> None:
-        """Wake the loop when the networks change, or the firewall once there is a VXLAN network."""
+        """Wake the loop when the networks change.
+
+        Once there is a VXLAN network, also wake the loop when the host's firewall rules change.
+        """
         seen, watches_firewall = ClusterNetworks(), False
         with ExitStack() as stack:
             async for _ in self._ports.watch():
@@ -92,7 +95,8 @@ class NetworkLoop:
         try:
             problems = await self._ports.backend.sync_networks(names)
         except BlixardError as error:
-            # A host whose libvirt has no network driver needs no retry until there is a network.
+            # Ignore the error if the cluster has never had a network. Otherwise a host whose
+            # libvirt has no network driver would retry forever.
             keys = (names or {""}) if self._view().last_number else ()
             problems = dict.fromkeys(keys, error.message)
         for message in sorted(set(problems.values()) - set(self._problems.values())):

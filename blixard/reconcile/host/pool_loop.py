@@ -1,4 +1,8 @@
-"""Examines this node's storage pools and reports their state, with one task per pool."""
+"""Examines this node's storage pools and reports their state, with one task per pool.
+
+Each node writes a token file into a pool. In a shared pool, a node becomes *verified* when a
+verified node finds that file, which proves that both nodes see the same file system.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +106,8 @@ class PoolLoop:
         """Examine a pool and report a change. Return whether this node can use the pool."""
         ports, node = self._ports, self._ports.node
         if not _token(ports.state().pools[name], node):
-            # With an old state, this node could prepare an empty mount point a second time.
+            # Catch up with the log first. A stale state may not show that the pool has been
+            # initialized, and this node could then initialize an empty mount point as the pool.
             await ports.read_index()
         if (pool := ports.state().pools.get(name)) is None:
             return False
@@ -121,7 +126,8 @@ class PoolLoop:
                 seen = await ports.pools.call(pool, "tokens", find)
             report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib)
         except BlixardError as error:
-            # An unverified node begins again, because it may have seen the wrong file system.
+            # An unverified node withdraws its token and writes the token file again later, because
+            # the first file may be on the wrong file system.
             report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
         is_usable = node in pool.verified and not report.problem
         self._metrics.update(name, report, is_usable=is_usable)

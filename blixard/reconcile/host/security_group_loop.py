@@ -71,7 +71,11 @@ class SecurityGroupLoop:
         await cancel_all(*self._tasks)
 
     async def _watch(self) -> None:
-        """Wake the loop when the policy changes, or the host once there is a security group."""
+        """Wake the loop when the policy changes.
+
+        Once there is a security group, also wake the loop when the host's tap devices or firewall
+        rules change.
+        """
         seen, watches_host = None, False
         with ExitStack() as stack:
             async for _ in self._ports.watch():

@@ -60,7 +60,8 @@ class PolicyView:
         return changed
 
     def _member(self, state: ClusterState, vm: VmRecord) -> _Member:
-        # A migrating guest resumes on the target before the state records its new node.
+        # Include a migration's target, because the guest resumes there before this node's state
+        # records the VM's new node.
         operation = state.operations.get(vm.moving) if vm.moving else None
         ends = () if operation is None else (operation.source, operation.target)
         groups = tuple(sorted(vm.spec.security_groups))

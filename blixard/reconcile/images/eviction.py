@@ -28,7 +28,7 @@ from blixard.state.images.sources import source_nodes
 HIGH_WATERMARK_PERCENT = 95
 """The disk usage above which unneeded replicas are evicted."""
 LOW_WATERMARK_PERCENT = 90
-"""Eviction stops at this usage, and prefetching fills a node only up to it.
+"""Eviction stops at this usage, and prefetching never exceeds this usage.
 
 The gap to HIGH_WATERMARK_PERCENT prevents fetching images that would be evicted again.
 """

@@ -1,4 +1,4 @@
-"""Supplies the guests of this node that run on an image which is still arriving.
+"""Serves an image to this node's guests while the node is still fetching that image.
 
 Each streaming VM has a `VmStream`, which keeps the image's transfer and the guest's NBD export
 running, and resumes the guest after a failed read. These tasks need no quorum, and run beside the
@@ -35,10 +35,13 @@ TICK_SECONDS = 0.5
 STALL_SECONDS = 5.0
 """A transfer that has received nothing for this long is reported as not arriving."""
 RETRY_SECONDS = {Code.UNAVAILABLE: 0.5}
-"""The pause before a new transfer, by the error of the last. Reads fail without a transfer."""
+"""The pause before a new transfer, keyed by the error code of the failed transfer.
+
+The pause is short because the guest's reads of missing chunks fail while no transfer runs.
+"""
 OTHER_RETRY_SECONDS = 5.0
 TRACE_SECONDS = 120.0
-"""A boot trace covers at most this much time from the guest's start."""
+"""How long after a guest's start the order of its reads (the boot trace) is recorded."""
 START_WAIT_SECONDS = 5.0
 """How long a start waits for the image's header before the worker reports the delay."""
 
@@ -88,7 +91,9 @@ class ImageStreams:
 
 
 class VmStream:
-    """Supplies one VM. `message` is the text for the VM's status, and `transfer` the progress.
+    """Streams the image of one VM.
+
+    `message` is the text for the VM's status, and `transfer` is the progress of the transfer.
 
     `switch_error` is why the last switch to the local image failed, and `switch_retry_at` is the
     monotonic time before which the switch is not tried again.
@@ -116,7 +121,7 @@ class VmStream:
         return not self.task.done()
 
     async def prepare_boot(self) -> None:
-        """Wait until QEMU can open the export, and trace the boot that follows.
+        """Wait until QEMU can open the export, and start recording the guest's reads.
 
         :raises BlixardError: as `check`.
         """
@@ -145,7 +150,7 @@ class VmStream:
             trace = BootTrace(sha256=sha256, runs=await self._export.boot_trace())
             if trace.improves_on(self._ports.state().boot_traces.get(sha256)):
                 await self._ports.propose(RecordBootTrace(trace=trace))
-        except BlixardError as error:  # a later boot records a trace
+        except BlixardError as error:  # ignored, because a later boot can record the trace
             _log.info("failed to record a boot trace", image=self._vm.image, error=str(error))
 
     async def _run(self) -> None:

@@ -96,8 +96,9 @@ async def _negotiate_native(
     attempt = await probe_native(ports, operation.target)
     stack.push_async_callback(attempt.close)
     try:
-        # An attempt needs the certificate directories of both hosts. Taking them in the order of
-        # the nodes' names prevents a deadlock between migrations in opposite directions.
+        # An attempt must lock the TLS certificate directory on both hosts. Locking the directories
+        # in the order of the nodes' names prevents a deadlock between migrations in opposite
+        # directions.
         if operation.source < operation.target:
             await attempt.lock()
         deadline = time.monotonic() + BUSY_SECONDS

@@ -49,7 +49,7 @@ UNREACHABLE_SECONDS = 10.0
 The mark may be stale, because a new leader needs a few seconds to record that it reaches the node.
 """
 CANCEL_SECONDS = 5.0
-"""How long the source has to confirm a cancel before the leader confirms it."""
+"""How long the source has to confirm a cancellation before the leader does so instead."""
 
 
 class Stopwatch:

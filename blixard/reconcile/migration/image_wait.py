@@ -20,7 +20,7 @@ async def wait_for_local_image(
     """Wait until the VM's root disk is local, or until the migration is aborted.
 
     Return whether there was a wait, after which the caller's records are stale. The VM's worker is
-    idle during a migration, so this function also switches the disk.
+    idle during a migration, so this function also switches the disk to the local image.
     """
     vms, reported = ports.vms, ""
     while vm.report.streaming is True and not abort_reason(operation, vm) and not operation.ended:

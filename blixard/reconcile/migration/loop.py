@@ -240,7 +240,7 @@ class _Participant:
                 self._release_slot()
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
-            # The VM's worker, or another of its operations, may still be executing an older step.
+            # The VM's worker, or another operation on the VM, may still be executing an older step.
             async with self._ports.vms.vm_locks.lock(operation.vm):
                 if await self._step() is Step.WATCH:
                     return False

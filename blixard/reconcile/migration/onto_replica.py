@@ -1,8 +1,11 @@
 """The steps of a migration onto the VM's replica, on the target and on the source.
 
-The target lends its replica to the migration, and the source sends only the changed blocks. The
-source's disks become the new replica when the run permit moves. See
+The target *lends* its replica: the migration writes into the replica's files, and the writes are
+rolled back if the migration fails. The source sends only the changed blocks. The source's disks
+become the new replica when the run permit moves. See
 docs/development/decisions/098-migration-onto-replica.md.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ async def prepare_target(
     state = ports.state()
     if vm.standby_on(ports.node) is None or state.level < ONTO_REPLICA_LEVEL:
         return UNSET
-    await take_back_replica(ports, vm.uuid)  # from an earlier attempt
+    await take_back_replica(ports, vm.uuid)  # an earlier attempt may have written to the replica
     earlier_reason = "" if operation.replica is UNSET else operation.replica.reason
     if reason := earlier_reason or replica_blocker(state, vm, ports.node):
         return ReplicaPlanRecord(reason=reason)

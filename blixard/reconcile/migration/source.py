@@ -176,8 +176,9 @@ class MigrationSource:
         if self._operation.sending is True:
             if self._operation.way is MigrationWay.RESTART:
                 await self._try_shut_down()  # An earlier attempt may have pressed the power button.
-            # An earlier attempt may have killed QEMU and offered the run permit, in a proposal that
-            # is still in flight. That proposal must be stale before the guest restarts here.
+            # An earlier attempt may have killed QEMU and proposed to transfer the run permit, and
+            # that proposal may still be in flight. Invalidate the proposal before the guest
+            # restarts here.
             elif await self._has_crashed() and not await self._invalidate_earlier_commands():
                 return
         await self._handle_abort()
@@ -474,7 +475,10 @@ class MigrationSource:
         await self._advance(state, reason)
 
     async def _restore_disks(self) -> bool:
-        """Undo a split of the disks. Return False if that is left to the VM's worker."""
+        """Merge the migration's temporary files back into the disks.
+
+        Return False if the merge fails, in which case the VM's worker retries the merge.
+        """
         try:
             try:
                 await restore_source(self._ports.vms, self._vm)
@@ -485,7 +489,9 @@ class MigrationSource:
                 await restore_source(self._ports.vms, self._vm)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE and await self._has_crashed():
-                raise  # Only this migration would restart the guest.
+                # Retry within this migration, because the VM's worker would not restart the crashed
+                # guest.
+                raise
             _log.warning("failed to merge the disks", vm=self._vm.name, error=error.message)
             return False
         return True

@@ -1,4 +1,8 @@
-"""The source's preparation for a migration onto a replica, or its change to a full copy."""
+"""Prepares the source for a migration onto a replica, or falls back to copying complete disks.
+
+A VM's disks are split while the changed blocks are kept in separate, temporary files for a
+migration.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ class SourceChanges:
         self._plan: ReplicaPlanRecord | None = None
 
     async def check(self) -> bool:
-        """Undo the split of an earlier attempt, and check that the changes are known."""
+        """Undo the split of an earlier attempt, and check that dirty bitmaps cover the changes."""
         await restore_source(self._ports.vms, self._vm)
         plan = self._operation().replica
         if plan is UNSET or not plan.since:
@@ -72,17 +76,23 @@ class SourceChanges:
             plan = splitting.result()
         except BlixardError as error:
             if self._operation().way is MigrationWay.RESTART:
-                raise  # The guest is off, and must not wait for another attempt.
+                # Do not fall back to a full copy, because the guest is already shut down and would
+                # stay off during the additional attempt.
+                raise
             await self._change_to_full_copy(error)
             return False
         finally:
             await cancel_and_wait_all([splitting, waiting])
-        # Commit the new replica before sending, because a restarted daemon may release the permit.
+        # Commit the record of the source's new replica before sending. If the daemon restarts, the
+        # new process may transfer the run permit, and knows only the committed plan.
         operation = self._operation()
         return await advance_migration(self._ports, operation, operation.state, replica=plan)
 
     async def _change_to_full_copy(self, error: BlixardError) -> None:
-        """Have the target prepare empty disks. A transient error is raised instead."""
+        """Have the target prepare empty disks for a full copy.
+
+        If `error` is transient, raise `error` instead, so that a retry can still use the replica.
+        """
         if error.code in {Code.UNAVAILABLE, Code.CONFLICT}:
             raise error
         _log.warning("cannot migrate onto the replica", vm=self._vm.name, error=error.message)

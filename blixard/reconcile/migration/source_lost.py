@@ -2,8 +2,8 @@
 
 The target had the complete guest, but the source never got the confirmation. The source's
 hypervisor may then have resumed its own guest. The target knows nothing of that guest's writes, so
-they must be kept. If the source's disks were not written since, the target's copy is equally new
-and also has the guest's memory.
+the source's disks must be kept. If the source's disks were not written since, the target's copy is
+equally new and also has the guest's memory.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ async def has_ended_after_transfer(
     if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
         return False
     if has_shared_disk(ports.state(), vm):
-        return False  # A file server's timestamps prove nothing, so the guest boots again here.
+        # A shared disk's modification time comes from the file server, and cannot prove that the
+        # guest has written nothing. The guest therefore boots again on this node.
+        return False
     observed = await ports.backend.observe(vm.uuid)
     if observed is None or not is_off(observed):
         return False

@@ -119,7 +119,7 @@ class MigrationTarget:
             )
         else:
             tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
-        if self._layout is not layout:  # withdrawn or offered during the wait
+        if self._layout is not layout:  # the preparation was withdrawn or offered meanwhile
             raise _prepare_again_error(operation)
         self._layout = None
         return encode(TargetOffer(berth=layout, sockets=sockets, tunnel=tunnel, native=native))
@@ -164,7 +164,7 @@ class MigrationTarget:
         await self._image_holds.aclose()
 
     async def _discard_stale_memory(self, vm: VmRecord) -> None:
-        """End the guest of a live migration that the state has turned into a restart.
+        """Destroy the received guest if the live migration has become a migration with restart.
 
         See `blixard.state.migration.operations.has_stale_memory`.
         """

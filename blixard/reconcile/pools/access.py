@@ -113,7 +113,8 @@ class PoolAccess:
         """Like `require`, and confirm with a quorum that shared disks still belong to this node.
 
         Call this before any step that can write to a disk. A node that returns from a partition or
-        a reboot may have an old state, in which it owns disks that another node now uses.
+        a reboot may have an old state, in which that node still owns disks that another node now
+        uses.
         """
         disks = list(disks)
         await self.require(disks)
@@ -155,4 +156,6 @@ class PoolAccess:
     def _forget(self, key: tuple[str, str], task: asyncio.Task[Any]) -> None:
         del self._calls[key]
         if not task.cancelled():
-            task.exception()  # Retrieved here, because every caller may have given up.
+            # Retrieve the exception, because every caller may have stopped waiting, and asyncio
+            # would then log the exception as never retrieved.
+            task.exception()

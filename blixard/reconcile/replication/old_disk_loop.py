@@ -98,7 +98,9 @@ class OldDiskLoop:
         ports, uuid = self._ports, old_disk.vm
         if not await in_thread(ports.files(uuid).split_files):
             return
-        # The replica shares its files with the disks. It is listed if the run permit had moved.
+        # The migration left a replica whose files are hard links to the disks, so the merge would
+        # change that replica. The state lists the replica only if the run permit had already moved.
+        # Copy the files in that case, and otherwise remove the replica.
         if uuid in ports.state().replicas_by_node.get(ports.node, ()):
             await ports.replicas.unshare(uuid)
         else:
@@ -123,7 +125,9 @@ class OldDiskLoop:
         # Do not wait for the VM's lock before stopping the guest, because a migration may hold the
         # lock for a long time.
         await self._destroy_guest(old_disk)
-        with suppress(BlixardError):  # Report early, because a pool may stay unavailable for long.
+        # Report now, because the next steps need the pools, which may be unavailable for a long
+        # time.
+        with suppress(BlixardError):
             await self._report_split_brain(old_disk.id)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
@@ -182,7 +186,8 @@ class OldDiskLoop:
     async def _remove(self, old_disk: OldDiskRecord) -> None:
         pools = self._ports.pools
         required = await pools.require_local_layouts(old_disk.paths)
-        # An interrupted move can leave a directory without a disk in any other pool.
+        # Also clean the other available pools, because an interrupted disk move can leave a
+        # directory there that contains no disk.
         for layout in (self._layout, *required, *await pools.available_layouts()):
             await in_thread(partial(old_disks.remove, layout, old_disk.id))
         await self._ports.propose(ReportOldDisk(id=old_disk.id))

@@ -44,7 +44,7 @@ def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the daemon stops the guest before a host shutdown.
 
     A replicated guest needs the daemon to send its last writes, and a streaming guest needs the
-    daemon to read its image while it shuts down.
+    daemon to serve the image during the guest's shutdown.
     """
     has_replica = any(replica.is_whole for replica in vm.kept_standbys)
     needs_daemon = has_replica or vm.report.streaming is True

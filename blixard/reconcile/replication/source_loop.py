@@ -83,7 +83,7 @@ class ReplicationSourceLoop:
         }
 
     async def shut_guests_down(self) -> None:
-        """Shut down the guests that need blixardd for that; see `should_stop_before_host`.
+        """Shut down the guests that must stop before blixardd; see `should_stop_before_host`.
 
         `close` sends their last writes. This method reads the hypervisor's events, so all other
         readers must have stopped.

@@ -96,11 +96,16 @@ class ReplicationTargetLoop:
             raise BlixardError(Code.FAILED_PRECONDITION, why)
         migration = self._ports.state().operations.get(vm.moving or "")
         if migration is not None and migration.target == self._ports.node:
-            # A delayed transfer would take the replica back from the migration.
+            # The migration may be writing into the replica. Accepting a delayed replication
+            # transfer would roll those writes back.
             raise BlixardError(Code.CONFLICT, f"VM {vm.name} is migrating to this node")
 
     def _is_needed(self, uuid: str) -> bool:
-        """Return whether a replica is assigned, or will be when its VM has migrated away."""
+        """Return whether this node must keep a VM's replica.
+
+        That includes a VM that is migrating away from this node, because the VM's disks here may
+        become its replica.
+        """
         vm = self._ports.state().vms.get(uuid)
         is_leaving = vm is not None and vm.node == self._ports.node and bool(vm.moving)
         return is_leaving or self._is_assigned(uuid)

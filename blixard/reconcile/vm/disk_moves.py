@@ -66,7 +66,8 @@ class DiskMover:
     async def settle(self, disks: Sequence[StoredDisk], vm: VmRecord | None) -> bool:
         """End a move that a crash or an error has interrupted. Return whether there was one.
 
-        Call this before any other step, because the guest may be paused on the copy.
+        Call this before any other step, because the guest may have switched to the copy and still
+        be paused.
         """
         for disk in disks:
             if disk.location.target is not None:
@@ -101,7 +102,8 @@ class DiskMover:
             await ports.read_index()
             if find_disk(ports.state(), disk.ref) != disk:
                 return True
-            # After a restore of an old cluster state, the "obsolete" copy can be the only one.
+            # After a restore of an old cluster state, the "obsolete" copy can be the disk's only
+            # file.
             if not await in_thread(ports.pools.paths.disk(disk).exists):
                 return False
             await remove_copy(ports, disk, pool)
@@ -120,7 +122,9 @@ class DiskMover:
         path = ports.pools.paths.disk(disk, target)
         with file_errors(f"examining {path}"):
             is_taken = await in_thread(path.exists)
-        if is_taken:  # The state knows nothing of this file, so it may be somebody's only copy.
+        # Do not overwrite a file that the state does not list, because that file may be the only
+        # copy of a disk.
+        if is_taken:
             self.note = f"the move is waiting because {path} exists: move that file away"
             _log.warning(self.note)
             return False
@@ -145,7 +149,7 @@ class DiskMover:
         """Run or continue the copy, and commit its result.
 
         Only the call that follows `BeginDiskMove` may start a copy. Otherwise a delayed command
-        that gives the move up could be applied after the guest has switched to the copy.
+        that abandons the move could be applied after the guest has switched to the copy.
         """
         ports, target, error = self._ports, disk.location.target or "", ""
         move = self._describe(disk, vm, target, may_start=may_start)
@@ -208,7 +212,11 @@ class _Progress:
         self._reported_at = time.monotonic()
 
     async def update(self, done: int, total: int) -> bool:
-        """Return False after a cancellation or a power request. The latter restarts the move."""
+        """Report the progress, and return whether the copy should continue.
+
+        The copy ends if the move is cancelled or the VM gets a power request. After a power
+        request, the move begins again.
+        """
         state, location = self._ports.state(), self._disk.location
         disk = find_disk(state, self._disk.ref)
         if disk is None or disk.deleting or disk.location.turn != location.turn:

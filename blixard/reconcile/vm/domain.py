@@ -107,6 +107,7 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
 def _default_network_config(spec: VmSpec) -> str:
     """Return the default network-config for a VM that has none.
 
-    A single interface needs none, because the image and cloud-init bring one up automatically.
+    A single interface needs no network-config, because the image and cloud-init bring that
+    interface up automatically.
     """
     return dhcp_config([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""

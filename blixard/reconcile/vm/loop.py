@@ -1,7 +1,7 @@
 """The control loop for a node's VMs, woken by state changes and by hypervisor events.
 
 Each VM has its own worker, which observes, plans one step, executes it and observes again. A slow
-guest therefore delays no other. The worker of an idle VM sleeps until it is woken.
+guest therefore does not delay the other guests. The worker of an idle VM sleeps until it is woken.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """Returns a VM's disks and snapshots to their normal form after a migration, failed or not.
 
-The migration takes these steps itself. The VM's worker takes them if the migration could not.
+The migration normally takes these steps. If the migration could not, the VM's worker does.
+
+A VM's disks are split while the changed blocks are kept in separate, temporary files for a
+migration. A rollback point is an internal snapshot that preserves a replica while a migration
+writes into the replica's files.
 """
 
 from __future__ import annotations
@@ -26,7 +30,8 @@ async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
     """
     files = ports.files(vm.uuid)
     if await in_thread(files.split_files):
-        # Remove the replica first, because the merge changes the files that it shares.
+        # Remove the replica first, because its files are hard links to the disks that the merge
+        # changes.
         if not vm.recovering:
             await ports.replicas.remove(vm.uuid)
         await ports.backend.merge_changes(vm.uuid, str(files.directory))
@@ -35,9 +40,10 @@ async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def restore_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Make the snapshots usable again that a live migration has hidden from the hypervisor.
+    """Restore the snapshot metadata that a live migration has removed from the hypervisor.
 
-    A failure is only logged, because the guest does not need them. The VM's worker tries again.
+    A failure is only logged, because the guest does not need the snapshots. The VM's worker tries
+    again.
     """
     files = ports.files(vm.uuid)
     if not await in_thread(files.snapshot_note.exists):
@@ -49,7 +55,7 @@ async def restore_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Make a lent replica the VM's disks for good, after the VM has migrated to this node.
+    """Keep the replica's files as the VM's disks, after the VM has migrated onto that replica.
 
     A failure is only logged, because a rollback point only uses space. The VM's worker tries again.
     """
@@ -73,7 +79,8 @@ async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
     try:
         await restore_source(ports, vm)
     except BlixardError as error:
-        # The disks of a stopped guest are merged without its QEMU process.
+        # Carry out a forced stop despite the error. The next merge may then succeed, because the
+        # disks of a stopped guest are merged without QEMU.
         if vm.stop_force and vm.power is Power.STOPPED:
             await ports.backend.destroy(vm.uuid)
         why = (

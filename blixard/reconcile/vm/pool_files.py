@@ -59,10 +59,12 @@ async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation |
     state, backend = ports.state(), ports.backend
     pooled = [disk for disk in disks_of(state, vm) if disk.location.pool in state.pools]
     if observed is not None and pooled:
-        await backend.destroy(vm.uuid)  # First, so that a hung pool cannot keep the guest running.
+        # Destroy the guest first, so that a hung pool cannot keep the guest running.
+        await backend.destroy(vm.uuid)
         if vm.spec.disks and vm.kept_snapshots:
             await ports.pools.require_own(pooled)
-            # Volumes outlive the VM, and `undefine` leaves the snapshots in shared disks alone.
+            # Delete the snapshots explicitly, because volumes outlive the VM, and `undefine` does
+            # not remove snapshots from shared disks.
             for snapshot in await backend.snapshots(vm.uuid) if has_shared_disk(state, vm) else ():
                 await backend.snapshot_delete(vm.uuid, snapshot.name)
     await backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))
@@ -71,6 +73,6 @@ async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation |
 
 
 async def discard_root_disk(ports: ReconcilePorts, uuid: str) -> None:
-    """Delete the root disk of a VM that has left this node from the local pools."""
+    """Delete a VM's root disk from the local pools, after the VM has left this node."""
     for layout in await ports.pools.available_layouts():
         await remove_storage(str(layout.vm(uuid).directory))

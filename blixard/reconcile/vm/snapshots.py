@@ -73,7 +73,8 @@ def _next_action(
         if exists:
             return SnapshotAction.REPORT_READY
         due = record.report.power_generation >= snapshot.after and observed.state in _STABLE_STATES
-        # The switch to the local image copies the root disk without its snapshots.
+        # Wait while the VM streams its image. The switch to the local image copies the root disk,
+        # and the copy would lack the snapshot.
         return SnapshotAction.TAKE if due and not observed.streaming else None
     if snapshot.state is SnapshotState.DELETING:
         return SnapshotAction.REMOVE if exists else SnapshotAction.REPORT_GONE

@@ -37,8 +37,10 @@ def may_stream(state: ClusterState, vm: VmRecord) -> bool:
     ):
         return False
     records, node = records_with_sha256(state, vm.image_sha256), state.nodes.get(vm.node)
-    # A chunk is verified against the manifest that the transfer uses. Until that manifest is
-    # confirmed, the guest trusts only the node that imported the VM's own image.
+    # Each streamed chunk is verified against a manifest (the image's list of chunk hashes).
+    # Streaming therefore needs a manifest that several nodes have confirmed. Failing that, the only
+    # manifest must come from the VM's own image record, because the guest already trusts the node
+    # that imported that image.
     manifests = {str(image.manifest) for image in records if image.manifest}
     own_record = state.images.get(vm.image)
     can_verify = any(is_confirmed(records, manifest) for manifest in manifests) or (
@@ -53,9 +55,9 @@ async def uses_streaming(
 ) -> bool:
     """Return whether the VM's next definition reads the image over NBD.
 
-    Only a new root disk begins to stream. The switch copies the overlay, which is slow for a large
-    disk and would drop its snapshots and dirty bitmaps. A disk in a storage pool waits for its
-    image, because the switch needs the disk in the VM's directory.
+    Only a new root disk begins to stream. The later switch to the local image copies the overlay,
+    which is slow for a large disk and would drop its snapshots and dirty bitmaps. A disk in a
+    storage pool waits for its image, because the switch needs the disk in the VM's directory.
     """
     if record.location.pool or (observed is not None and not observed.streaming):
         return False
@@ -70,17 +72,21 @@ async def uses_streaming(
 
 
 async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Observation) -> bool:
-    """Advance a streaming VM's switch, if its image has arrived. Return True once it is done.
+    """Continue to switch a streaming VM's disk to the local image, if the image has arrived.
+
+    Return True once the switch is complete.
 
     A failure is only shown in the VM's status, because the guest can keep running on the export.
     """
-    # During a restore, the record already names the image of the disk that will replace this one.
+    # During a restore, the record already names the image of the disk that will replace the current
+    # disk.
     if not observed.streaming or record.deleting or record.restoring is not UNSET:
         return False
     stream = ports.streams.ensure(record)
     if time.monotonic() < stream.switch_retry_at:
         return False
-    if observed.saved:  # The saved guest expects the export, so it switches after its start.
+    # The saved memory refers to the NBD export, so the disk switches only after the guest starts.
+    if observed.saved:
         stream.switch_retry_at = time.monotonic() + SWITCH_RETRY_SECONDS
         return False
     try:
@@ -105,7 +111,7 @@ async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Ob
 
 
 def streaming_message(ports: ReconcilePorts, record: VmRecord, observed: Observation) -> str:
-    """Return a streaming VM's status message, which names the VM's work that waits."""
+    """Return a streaming VM's status message, which names the work that waits for the image."""
     waiting = [
         f"snapshot {snapshot.name}"
         for snapshot in record.kept_snapshots

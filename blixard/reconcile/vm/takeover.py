@@ -1,8 +1,10 @@
-"""Keeps in a shared pool what another node needs, beside the disks, to take a VM over.
+"""Copies a VM's host-local files to its shared pool, so that the VM can fail over.
 
 libvirt keeps the UEFI variables, the TPM state and the metadata of snapshots on the VM's host. The
-VM's node copies them next to the root disk whenever they change. The copies carry the epoch of the
-run permit, so a node that has lost the VM cannot overwrite newer ones.
+VM's node copies these files to the root disk's directory after each change. The copies carry the
+epoch of the run permit, so a node that has lost the VM cannot overwrite newer copies.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -59,7 +61,8 @@ class FailoverFiles:
         if not is_shared(ports.state(), pool):
             return
         directory = ports.pools.paths.layout(pool).vm(vm.uuid).directory
-        # A paused guest changes nothing, and has outdated files after a live migration.
+        # The periodic save skips a paused guest. Such a guest changes nothing, and after a live
+        # migration its files are outdated until the guest resumes.
         is_paused = is_periodic and vm.report.state is VmState.PAUSED
         if (vm.spec.firmware is Firmware.UEFI or vm.spec.tpm) and not is_paused:
             variables_file = files.uefi_variables(secure_boot=vm.spec.secure_boot)

@@ -191,7 +191,8 @@ class VmWorker:
         self._has_no_domain = observed is None
         if observed is None or is_off(observed):
             self._stopping = None
-        # Before all other steps, because a crash may have interrupted the switch.
+        # Switch to the local image before any other step, because a crash may have interrupted the
+        # switch.
         if observed is not None and await switch_if_stored(self._ports, record, observed):
             return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
@@ -239,7 +240,8 @@ class VmWorker:
     async def _settle_disk_move(self, record: VmRecord) -> bool:
         """End an interrupted move of a disk, and return whether there was one."""
         state, backend = self._ports.state(), self._ports.backend
-        # QEMU may hang on the pool that it copies to, and the move cannot end before it has exited.
+        # Carry out a forced stop first. QEMU may hang on the destination pool, and the move then
+        # cannot end until QEMU has exited.
         if (
             is_forced_off(record)
             and moving_disk(state, record)
@@ -250,7 +252,8 @@ class VmWorker:
         if record.deleting and any(
             name not in state.pools for disk in disks for name in disk.pools
         ):
-            return False  # A lost pool was deleted.
+            # The disk's pool was unreachable and has been deleted, so the move cannot be ended.
+            return False
         return await self._mover.settle(disks, record)
 
     async def _report_move(self, message: str) -> None:
@@ -314,7 +317,9 @@ class VmWorker:
 
     async def _execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
         backend = self._ports.backend
-        if step in _STEPS_WRITING_DISKS:  # Again, because the image may have taken long to arrive.
+        # Check the ownership of the disks again, because fetching the image may have taken a long
+        # time.
+        if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require_own(disks_of(self._ports.state(), record))
         if step in STEPS_NEEDING_PERMIT:
             await self._ports.fencing.admit(self._uuid)

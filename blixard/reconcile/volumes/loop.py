@@ -118,7 +118,8 @@ class _VolumeWorker:
             await self._reconcile(volume)
         if volume.deleting or not has_work(disk):
             return None
-        # The worker of the VM moves an attached volume, but the volume may be detached first.
+        # An attached volume is moved by its VM's worker. Check again later, because the volume may
+        # be detached before that move.
         return await self._mover.advance([disk], None) if is_own_move else WAIT_SECONDS
 
     async def _wait_for_wakeup(self, failures: int, seconds: float | None) -> None:
