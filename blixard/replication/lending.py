@@ -1,7 +1,8 @@
 """Lends a replica's disks to an incoming migration, and makes a VM's former disks a replica.
 
-A lent disk is written by the migration, but has a rollback point. The replica therefore stays valid
-until the migration has committed. See docs/development/decisions/098-migration-onto-replica.md.
+A lent disk is written by the migration, but has a rollback point (an internal snapshot of the
+earlier content). The replica therefore stays valid until the migration has committed. See
+docs/development/decisions/098-migration-onto-replica.md.
 """
 
 from __future__ import annotations
@@ -44,8 +45,9 @@ async def lend(
         await replica.merge(math.inf)
     else:
         await replica.check_structure(math.inf)
-    # Reading all data would take as long as a local copy. It is therefore done only if the files
-    # have changed unexpectedly, or a scrub is pending for another reason.
+    # Reading all data would take as long as a local copy. The data is therefore verified only if
+    # the files have changed unexpectedly, or a scrub (a full verification) is pending for another
+    # reason.
     if not replica.health.verified_at:
         await verify_all(replica, point)
     files = tuple(point.disks[key].file for key in sorted(writable))
@@ -63,7 +65,8 @@ async def take_back(replica: Replica, backend: ChangesBackend) -> None:
         return
     paths = [replica.directory / file for file in files]
     for path in paths:
-        # Another link to the file may be a disk that was kept after a failover.
+        # Copy the file if it has another hard link. That link may be a disk that was kept after a
+        # failover, and the rollback must not change that disk.
         await in_thread(partial(unshare, path))
         try:
             await backend.roll_back(str(path))
@@ -78,7 +81,7 @@ async def take_back(replica: Replica, backend: ChangesBackend) -> None:
 
 
 def unshare_disks(replica: Replica) -> None:
-    """Replace the shared disk files of a loaded replica with copies. Blocking."""
+    """Replace a loaded replica's disk files with copies if they have other hard links. Blocking."""
     if files := replica.index.disk_files:
         for file in files:
             unshare(replica.directory / file)
@@ -99,8 +102,9 @@ async def create_from_disks(
         for key, disk in disks.items():
             link_or_copy(files[key], replica.directory / disk.file)
         stamps = {disk.file: file_stamp(replica.directory / disk.file) for disk in disks.values()}
-        # A guest has just used these files, so they count as verified. They have no checksums yet,
-        # which the scrub that `position` starts will add.
+        # A guest has just used these files, so they count as verified. The files have no checksums
+        # yet. Setting `position` starts a scrub (a background verification), which adds the
+        # checksums.
         return ReplicaHealth(stamps=stamps, verified_at=time.time(), position=("", 0))
 
     await replica.save_health(await in_thread(link))
