@@ -1,4 +1,7 @@
-"""The conditions under which the leader starts no failover, although a lease has ended. Pure."""
+"""The conditions under which the leader starts no failover, although a lease has ended. Pure.
+
+Such a condition is called a *brake*.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +27,10 @@ def cluster_brake(state: ClusterState, watch: LeaseWatch) -> str:
 
 
 def lost_nodes(state: ClusterState, watch: LeaseWatch) -> list[str]:
-    """Return the nodes whose lease has expired or is about to.
+    """Return the nodes whose lease has expired or is about to expire.
 
-    Nodes that fail together expire seconds apart. Without the second group, the VMs of the first
-    node would fail over before the brake applies.
+    The leases of nodes that fail together expire seconds apart. If only expired leases counted, the
+    VMs of the first node would fail over before `cluster_brake` notices how many nodes have failed.
     """
     return sorted(
         node

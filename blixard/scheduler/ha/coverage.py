@@ -65,7 +65,10 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
 def _loses_pool_cover(
     state: ClusterState, vm: VmRecord, node: str, out_of_service: Collection[str]
 ) -> bool:
-    """Return whether a VM on a shared pool needs `node` to have both a host and a spare host."""
+    """Return whether a VM on a shared pool would have fewer than two hosts without `node`.
+
+    The VM needs one host to run on, and another host to fail over to.
+    """
     if not vm.location.is_shared:
         return False
     spares = (replica.node for replica in as_replicas(state, vm))

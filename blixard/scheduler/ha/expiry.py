@@ -1,4 +1,9 @@
-"""Decides when a lease expires, and when a node's BMC is asked. Pure."""
+"""Decides when a lease expires, and when a node's BMC is asked. Pure.
+
+A node's *silence* is the time since the last renewal of its lease. A *ban* makes the cluster refuse
+a node's renewals while the leader cuts the host's power. A VM is armed while its node has promised
+to fence the guest when the node's lease expires.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ def fencing_wait_ms(lease: LeaseRecord, timings: HaTimings) -> int:
 def plan_expiries(
     state: ClusterState, watch: LeaseWatch, timings: HaTimings
 ) -> list[ExpireLease | LiftBan]:
-    """Return the leases that have expired by time, and the bans that serve no purpose any more."""
+    """Return the commands that expire timed-out leases and lift bans that are no longer needed."""
     commands: list[ExpireLease | LiftBan] = [
         ExpireLease(node=lease.node, renewal=lease.renewal)
         for lease, silence_ms in _overdue_leases(state, watch, timings)

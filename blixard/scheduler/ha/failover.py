@@ -1,6 +1,9 @@
 """Decides where and when the armed VMs of a failed node start. Pure.
 
-The leader, a VM's status and ``blixard cluster ha plan`` all use `assign_vm`, so they agree.
+The leader, a VM's status and ``blixard cluster ha plan`` all use `assign_vm`, so their results
+agree.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ NOT_ARMED = "the VM's node has not armed the VM"
 
 
 class Assignment(NamedTuple):
-    """The fate of one VM if its node fails: a `target`, or the `reason` why there is none.
+    """A VM's failover `target` if its node fails, or the `reason` why there is no target.
 
     `finishes_migration` means that the target has the complete guest from a migration.
     """
@@ -54,7 +57,7 @@ def starts(state: ClusterState, vm: VmRecord) -> bool:
 def assign(
     state: ClusterState, node: str, *, failed_at_ms: int, age_ms: int, timings: HaTimings
 ) -> list[Assignment]:
-    """Return the fate of each VM with high availability on a failed node, in start order.
+    """Return an `Assignment` for each highly available VM on a failed node, in start order.
 
     Each VM competes for the capacity that the VMs before it have left.
 
@@ -76,7 +79,10 @@ def assign(
 def assign_vm(
     state: ClusterState, vm: VmRecord, *, failed_at_ms: int, age_ms: int, timings: HaTimings
 ) -> Assignment:
-    """Choose the newest replica within `max_loss` whose node can run the VM. See `assign`."""
+    """Choose the newest replica that is within `max_loss` and on a node that can run the VM.
+
+    `assign` describes the parameters.
+    """
     if not vm.is_armed:
         return Assignment(
             vm, reason=requirements.arming_blocker(state, vm, failed_at_ms) or NOT_ARMED
@@ -143,7 +149,7 @@ def plan_failovers(
 
 
 def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:
-    """Return the start orders of the VMs from `node` that still hold back later VMs."""
+    """Return the `autostart_order` of each failed-over VM from `node` that delays later VMs."""
     orders = []
     for old_disk in state.old_disks.values():
         vm = state.vms.get(old_disk.vm) if old_disk.node == node else None

@@ -1,4 +1,4 @@
-"""Measures how long each node has not renewed its lease. Pure.
+"""Measures each node's *silence*: the time since the node last renewed its lease. Pure.
 
 Every node keeps these measurements on its own monotonic clock. A node sees a renewal only after the
 renewal was sent, so the measured silence never exceeds the real silence, on any node. A new leader
@@ -12,7 +12,10 @@ from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
 
 _RENEWALS_AFTER_OUTAGE = 2
-"""The renewals that show that a node is back. The first may have been sent before the outage."""
+"""The number of renewals that prove that a node has returned after an outage.
+
+One renewal is not enough, because that renewal may have been sent before the outage.
+"""
 
 
 class Sighting(Value, frozen=True):
@@ -66,7 +69,7 @@ def observe(
     An outage restarts all measurements. The start of the daemon counts as an outage, and so does a
     long interval between two calls, because this node cannot know what happened meanwhile.
 
-    :param now_ms: the monotonic time, read after `state` was.
+    :param now_ms: the monotonic time, which the caller must read after reading `state`.
     """
     after_outage = watch.quorum_ms is None or now_ms - watch.quorum_ms > timings.outage_ms
     sightings = {}

@@ -16,7 +16,10 @@ from blixard.state.cluster import ClusterState
 NATIVE_ATTEMPTS_MAX = 2
 """After this many failed attempts, a migration that was using native TLS tries the tunnel."""
 _CHANNELS_SINCE_VERSION = 9
-"""An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early."""
+"""The first QEMU version with which a migration uses parallel connections (multifd).
+
+An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early.
+"""
 _CHANNEL_MIB_PER_SECOND = 256
 """About the rate that one core can send with QEMU's TLS."""
 

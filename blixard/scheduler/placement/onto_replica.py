@@ -14,7 +14,7 @@ from blixard.state.vm.disk_damage import known_damage
 
 
 def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
-    """Return why a migration to `target` must copy the complete disks; '' if it need not."""
+    """Return why a migration to `target` must copy the complete disks; otherwise ''."""
     replica = vm.standby_on(target)
     if replica is None:
         return f"node {target} has no replica"

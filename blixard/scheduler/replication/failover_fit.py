@@ -26,10 +26,11 @@ def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> boo
 
 
 def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
-    """Return whether the VM does not fit beside the other VMs that its node would send there.
+    """Return whether `node` lacks capacity for the VM if the VM's current host fails.
 
-    If the node is overbooked, only the VMs that sort last look for another node. Otherwise all
-    replicas would move at once, and overbook the next node.
+    The other VMs that would fail over from that host to `node` count too. If `node` is overbooked,
+    only the VMs whose UUIDs sort last get another replica node. Otherwise all replicas would move
+    at once, and overbook the next node.
     """
     if node in node_load.loads_of_vm(vm, state.operations):
         return False
@@ -49,7 +50,10 @@ def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
 
 
 def _splits_group(state: ClusterState, vm: VmRecord, node: str) -> bool:
-    """Return whether the first VM of an affinity group would fail over to another node."""
+    """Return whether a failover to `node` would separate the VM from its affinity group.
+
+    The group follows the replicas of the highly available member whose UUID sorts first.
+    """
     for constraint in affinity.group_constraints(state, vm, "together"):
         members = (state.vms[uuid] for uuid in sorted(constraint.others.get(vm.node, ())))
         first = next((member for member in members if member.spec.ha is HaMode.RESTART), None)

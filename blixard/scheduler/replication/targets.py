@@ -164,8 +164,8 @@ def _replica_node_blocker(
     replica, since = vm.standby_on(node), unreachable_since(state, node)
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
         return unreachable_reason(state, node)
-    # A lease can expire before its node is marked unreachable. A VM that has just failed over would
-    # then wait for a replica on the failed host.
+    # Check the lease too, because a lease can expire before its node is marked unreachable. A VM
+    # that has just failed over would otherwise wait for a replica on the failed host.
     lease = state.leases.get(node)
     if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
         return f"the lease of node {node} has expired"
