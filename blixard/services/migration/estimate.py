@@ -142,7 +142,7 @@ def with_estimate(
 def expected_replica_use(
     state: ClusterState, migration: OperationRecord, measurement: r.MeasureVmReply | None
 ) -> ReplicaUse | None:
-    """Return how a planned migration would use the replica on its target; None without one."""
+    """Return how a planned migration would use the target's replica; None without a replica."""
     vm = state.vms.get(migration.vm)
     if vm is None or vm.standby_on(migration.target) is None:
         return None
