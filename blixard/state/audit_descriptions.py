@@ -171,7 +171,7 @@ def create_session_fields(
 def session_fields(
     before: ClusterState, command: c.Command, body: RedeemSignInLink | EndSession
 ) -> tuple[str, ...]:
-    """Return the session's tenants, whose delegated tokens may then read the record."""
+    """Return the session's tenants, so that their delegated tokens may read the audit record."""
     session = before.tokens.get(body.id)
     return () if session is None else _token_tenant_fields(session)
 

@@ -28,7 +28,7 @@ MoveCommand = BeginDiskMove | EndDiskMove | ForgetObsoleteDisk
 
 
 def check_proposer(state: ClusterState, command: c.Command, body: MoveCommand) -> None:
-    """Refuse a command from another node than the disk's, and a delayed command."""
+    """Refuse a command that is stale, or that does not come from the disk's node."""
     disk = _require_disk(state, body.disk)
     if disk.node != command.proposer:
         raise Refused(Code.PERMISSION_DENIED, f"{disk.description} belongs to node {disk.node}")
@@ -64,7 +64,7 @@ def _vm_blocker(state: ClusterState, vm: VmRecord) -> str:
 
 
 def begin(state: ClusterState, command: c.Command, body: BeginDiskMove) -> RuleResult:
-    """Record that a disk is being copied. Its VM is busy until the move ends."""
+    """Record that a disk is being copied. The disk's VM is busy until the move ends."""
     disk, vm = _require_disk(state, body.disk), _holder(state, body.disk)
     is_requested = disk.requested_pool == body.target != disk.location.pool
     if not is_requested or body.vm != ("" if vm is None else vm.uuid):
@@ -75,7 +75,7 @@ def begin(state: ClusterState, command: c.Command, body: BeginDiskMove) -> RuleR
 
 
 def end(state: ClusterState, command: c.Command, body: EndDiskMove) -> RuleResult:
-    """Make the copy the disk, or give the copy up."""
+    """End a move: the copy either replaces the disk or is abandoned."""
     disk, vm = _require_disk(state, body.disk), _holder(state, body.disk)
     old, target = disk.location, disk.location.target
     if target is None:
@@ -83,8 +83,9 @@ def end(state: ClusterState, command: c.Command, body: EndDiskMove) -> RuleResul
     if not body.moved:
         return _put(state, disk, replace(abandoned(old), error=body.error)), disk.name
     if vm is not None:
-        # The definition needs the new path. The guard may have to treat the guest differently, so
-        # the node must arm the VM again.
+        # The domain must be redefined with the disk's new path. The node must also arm the VM for
+        # automatic failover again, because fencing kills a guest on a shared pool but only freezes
+        # other guests.
         redefined = replace(
             vm,
             config_revision=vm.config_revision + 1,

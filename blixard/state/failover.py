@@ -9,6 +9,8 @@ while the VM was armed.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -81,7 +83,10 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
 
 
 def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
-    """Return the UUIDs of the VMs on a failed node, whose affinity must not hold a VM back."""
+    """Return the UUIDs of the VMs on a failed node.
+
+    A failover ignores affinity to these VMs, which would otherwise tie a VM to the failed node.
+    """
     return state.vms_by_node.get(node, ())
 
 
@@ -145,7 +150,8 @@ def failover_sources(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
         shared.as_replicas(state, vm),
         key=lambda replica: (
             bool(unreachable_reason(state, replica.node)),
-            # Sort instead of filtering, because a node removal deletes a VM that has no target.
+            # Sort a node that lacks the VM's networks last instead of omitting the node. When a
+            # node is removed, any of its VMs that has no failover target is deleted.
             not has_networks_of(state, replica.node, vm),
             state.loads.get(replica.node, node_load.ZERO_LOAD).memory_mib
             / (state.nodes[replica.node].memory_mib or 1),
@@ -191,10 +197,11 @@ def record_after_failover(
     message = (
         "taking over the shared disks" if is_shared else "promoting the replica to the VM's disk"
     )
-    # Snapshots include all volumes, so they are of no use without one of them.
+    # A snapshot includes all of the VM's volumes, so it is unusable if any volume is left behind.
     keeps_snapshots = is_shared and spec.disks == vm.spec.disks
     return replace(
-        # A replica on the old node was left by an earlier, unfinished failover.
+        # Drop any replica on the old node. Only an earlier, unfinished failover leaves such a
+        # replica.
         replace(vm, standbys=UNSET) if is_shared else replica_rules.without_replica(vm, vm.node),
         spec=spec if is_shared else replace(spec, pool=""),
         root_location=_location_after_failover(vm.location, is_shared=is_shared),

@@ -75,7 +75,10 @@ def _check_tenant(before: ClusterState, after: ClusterState, disk: StoredDisk, f
 
 
 def _check_not_shared(state: ClusterState, vm: VmRecord, field: str) -> None:
-    """Refuse replicas beside a shared disk, because a failover would have two sources."""
+    """Refuse a VM that has both replicas and a disk on a shared pool.
+
+    A failover would have two sources for the disks: the replica and the pool.
+    """
     for disk in disks.disks_of(state, vm) if state.pools else ():
         if shared := sorted(name for name in disk.pools if disks.is_shared(state, name)):
             raise Refused(

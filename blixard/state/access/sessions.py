@@ -13,9 +13,10 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 SESSIONS_PER_USER_MAX = 100
-"""How many sessions and unused links one user can have. A further one replaces the oldest.
+"""The maximum number of sessions and unused links per user.
 
-Even a viewer can sign in, so without a limit any user could make the state grow.
+At the limit, a new session or link replaces the oldest. Even a viewer can sign in, so without a
+limit any user could make the state grow.
 """
 
 

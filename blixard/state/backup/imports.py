@@ -26,7 +26,8 @@ def import_vm(
     state, _ = images.put(
         restores.remove_replaced_vm(state, body), command, c.PutImage(image=image)
     )
-    # The files are in the data directory, and their node then moves them to the requested pools.
+    # The imported files are in the data directory, so record that location. The VM's node later
+    # moves the disks to the requested pools.
     creation = c.CreateVm(
         vm=replace(body.vm, root_location=UNSET),
         volumes=tuple(replace(volume, file_location=UNSET) for volume in body.volumes),

@@ -1,1 +1,4 @@
-"""Rules for high availability: leases, arming, and the conditions of an automatic failover."""
+"""Rules for high availability: leases, arming, and the conditions of an automatic failover.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
+"""

@@ -1,9 +1,13 @@
 """Rules for arming and disarming VMs.
 
-The state may call a VM armed only while the guard of the VM's node lists the guest. The node
-therefore lists a guest before it proposes `ArmVms`, and stops listing the guest only after
-`DisarmVms` or `ReleaseLease` has been committed. A VM is armed for one epoch of its run permit, so
-a migration or a failover disarms the VM until its new node arms it.
+A node's guard is the service that fences the guests on its list when the node's lease expires. The
+leader fails an *armed* VM over after that expiry, so the state may mark a VM as armed only while
+the guard lists the guest. The node therefore lists a guest before it proposes `ArmVms`, and stops
+listing the guest only after `DisarmVms` or `ReleaseLease` has been committed. A VM is armed for one
+epoch of its run permit, so a migration or a failover disarms the VM until its new node arms the VM
+again.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ RuleResult = tuple[ClusterState, str]
 
 
 def check_turn(lease: LeaseRecord, turn: int) -> None:
-    """Refuse an arming that the node proposed before its newest disarming."""
+    """Refuse a delayed `ArmVms`, which the node proposed before it last disarmed VMs."""
     if lease.turn != turn:
         raise Refused(Code.CONFLICT, f"node {lease.node} has disarmed VMs concurrently")
 
@@ -46,13 +50,13 @@ def arm(state: ClusterState, command: c.Command, body: ArmVms) -> RuleResult:
         is_current = vm and (vm.node, vm.permit_epoch) == (lease.node, epoch)
         if vm and is_current and vm.spec.ha is HaMode.RESTART and is_fencing_enough(vm, body):
             state = vm_table.put(state, replace(vm, armed_epoch=epoch))
-    # The node's last renewal may be old. Counting this command as a sign of life gives the guard
-    # the complete time to fence the newly armed guests.
+    # The node's last renewal may be old. Counting this command as a renewal restarts the leader's
+    # wait, which gives the guard a complete lease duration to fence the newly armed guests.
     return leases.put(state, leases.renewed(lease)), lease.node
 
 
 def is_fencing_enough(vm: VmRecord, body: ArmVms) -> bool:
-    """Return whether the guard's treatment fits the VM: a guest on a shared pool must be killed."""
+    """Return whether the guard's fencing suffices: a guest on a shared pool must be killed."""
     return not vm.location.is_shared or vm.uuid in (body.shared or ())
 
 
@@ -88,10 +92,11 @@ def set_armed(state: ClusterState, command: c.Command, body: SetHaArmed) -> Rule
 
 
 def after_disaster_recovery(state: ClusterState) -> ClusterState:
-    """Return the state without leases or armed VMs, and disarmed if any VM has high availability.
+    """Return the state without leases or armed VMs.
 
-    The recovered state may be older than what the other hosts know. A VM that it calls armed may
-    have been disarmed since, and may still run.
+    If any VM has high availability, automatic failover is also turned off for the whole cluster.
+    The recovered state may be older than the state on the other hosts. A VM that is armed in the
+    recovered state may have been disarmed since, and may still run.
     """
     state = replace(_disarmed(state, state.vms.values()), leases=HashTrieMap())
     in_use = any(vm.spec.ha is HaMode.RESTART for vm in state.vms.values())

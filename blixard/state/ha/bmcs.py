@@ -59,7 +59,7 @@ def report_check(state: ClusterState, command: c.Command, body: ReportBmcCheck) 
 
 
 def _distrust_duplicates(state: ClusterState, hardware_id: str) -> ClusterState:
-    """Distrust the BMCs of hosts that share an ID, as the hosts in one chassis may."""
+    """Distrust the BMCs of hosts that share a hardware ID, which can happen within one chassis."""
     sharing = [bmc for bmc in state.bmcs.values() if hardware_id and bmc.hardware_id == hardware_id]
     if len(sharing) > 1:
         names = " and ".join(sorted(bmc.node for bmc in sharing))
@@ -101,7 +101,10 @@ def put_audit_fields(before: ClusterState, command: c.Command, body: PutBmc) -> 
 
 
 def report_audit_resource(before: ClusterState, body: ReportBmcCheck) -> str:
-    """Return the node if the check has changed the BMC's state, and otherwise '' for no record."""
+    """Return the node if the check has changed the BMC's state.
+
+    Otherwise return '', so that no audit record is written.
+    """
     old = before.bmcs.get(body.node)
     return "" if old is None or body.state in {None, old.state} else f"node/{body.node}"
 

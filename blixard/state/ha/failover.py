@@ -15,7 +15,7 @@ from blixard.state.pools.failover import local_volume_blocker
 from blixard.state.tables import vms as vm_table
 
 FAILOVERS_KEPT = 4
-"""How many automatic failovers a VM's record remembers, for the limit on their rate."""
+"""How many automatic failovers a VM's record lists. The list serves to limit the failover rate."""
 
 
 def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> None:

@@ -1,7 +1,10 @@
 """Rules for the leases of nodes.
 
-The rules read no clock. The leader decides when a lease has ended, and the order of the log decides
-between that expiry and a renewal.
+The rules read no clock. The leader decides when a lease has ended, and proposes the expiry. If the
+expiry races with a renewal, their order in the log determines the result.
+
+A *sign of life* is a renewal, or another command of the node that counts as a renewal. A VM is
+armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -51,7 +54,10 @@ def check_not_banned(lease: LeaseRecord) -> None:
 
 
 def check_not_from_before_shutdown(lease: LeaseRecord, turn: int | None) -> None:
-    """Refuse a delayed renewal, which would end the longer lease of a host that shuts down."""
+    """Refuse a delayed renewal that the node sent before it announced its host's shutdown.
+
+    The announcement extends the lease, and the renewal would cancel that extension.
+    """
     if lease.state is LeaseState.SHUT_DOWN and turn not in (None, lease.turn):
         raise Refused(Code.CONFLICT, f"node {lease.node} has announced its shutdown since")
 
@@ -63,7 +69,7 @@ def check_newest_renewal(lease: LeaseRecord, renewal: int) -> None:
 
 
 def check_fences_itself(lease: LeaseRecord) -> None:
-    """Refuse an expiry by time for a node whose guests may still run after its lease."""
+    """Refuse an expiry by timeout if the node cannot fence itself: its guests may still run."""
     if not lease.fences_itself:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -93,7 +99,8 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
     lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
     shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
     if shortens and body.node in state.armed_by_node:
-        # The node may never learn that this renewal succeeded, and then keeps its longer deadline.
+        # Keep the longer times while VMs are armed. The node may never learn that this renewal
+        # succeeded, and would then let its guests run until the previous, longer lease ends.
         lease_ms = max(lease_ms, old.lease_ms)
         watchdog_ms = watchdog_ms and max(watchdog_ms, old.watchdog_ms)
     new = replace(

@@ -1,4 +1,7 @@
-"""What a VM needs for high availability: three voters, fencing, and a replica or a pool."""
+"""What a VM needs for high availability: three voters, fencing, and a replica or a pool.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
+"""
 
 from __future__ import annotations
 

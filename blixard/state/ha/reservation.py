@@ -1,7 +1,7 @@
 """The capacity that a replica node reserves for the failover of VMs with high availability.
 
-One host is assumed to fail at a time. A node therefore reserves what the VMs of one other node
-need, and takes the largest such sum.
+One host is assumed to fail at a time. The needs of the VMs are therefore summed separately for each
+host that could fail, and the replica node reserves the largest sum.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ def total_size(vms: Iterable[VmRecord]) -> Taken:
 def reserved(state: ClusterState, node: str, *, except_vm: str = "") -> Taken:
     """Return the CPUs and memory that `node` keeps free for a failover.
 
-    The VMs of a cordoned node do not count. They are leaving that node, and their reservation would
-    otherwise block their own drain.
+    The VMs of a cordoned node do not count. Those VMs are being drained, and the capacity reserved
+    for their failover could otherwise block their migration to `node`.
     """
     by_source = defaultdict(list)
     for vm in vms_reserved_on(state, node):

@@ -1,4 +1,7 @@
-"""Rules for boot traces, by which a node prefetches an image while a guest boots from it."""
+"""Rules for boot traces, which record the order in which a booting guest reads its image.
+
+A node that streams the image to a guest prefetches the chunks in that order.
+"""
 
 from __future__ import annotations
 

@@ -184,7 +184,7 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
         attempts = 0 if old.attempts is UNSET else old.attempts
-        # A change from the replica to a full copy is not a failed attempt.
+        # Falling back from a migration onto a replica to a full copy is not a failed attempt.
         if body.replica is UNSET or command.level < c.ONTO_REPLICA_LEVEL:
             new = replace(new, attempts=attempts + 1)
         new = replace(new, arrived=UNSET, sending=UNSET)
@@ -200,7 +200,10 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
 
 
 def _replica_plan(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlanRecord | UnsetType:
-    """Return a migration's plan for the replica. A new attempt keeps only a decision against it."""
+    """Return a migration's plan for using the replica on the target.
+
+    A new attempt discards the old plan, unless that plan was not to use the replica.
+    """
     if body.replica is not UNSET:
         return body.replica
     if old.replica is UNSET or old.replica.reason:
@@ -289,7 +292,8 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     if body.expired_renewal is not UNSET:
         message = f"the lease of {operation.source} has expired"
     if operation.replica is not UNSET:
-        # The source may have begun to merge its disks again before its host failed.
+        # Do not record the source's disks as a replica. Before its host failed, the source may have
+        # begun to merge newer writes into those disks.
         operation = replace(operation, replica=replace(operation.replica, reversed=None))
     if operation.way is MigrationWay.LIVE and has_stale_memory(state, operation):
         operation = replace(operation, way=MigrationWay.RESTART)
@@ -299,10 +303,10 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
 
 
 def has_stale_memory(state: ClusterState, operation: OperationRecord) -> bool:
-    """Return whether the guest must boot again if its migration's source never confirms it.
+    """Return whether the guest must boot again if the source never confirms the migration.
 
     The source may have resumed its guest and written to a shared disk. The memory on the target
-    would not match that disk, and resuming it would corrupt the guest's file systems.
+    would not match that disk, and resuming from that memory would corrupt the guest's file systems.
     """
     return pools.has_shared_disk(state, permits.require_vm(state, operation.vm))
 

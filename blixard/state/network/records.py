@@ -21,7 +21,7 @@ _NAMES_SHOWN = 3
 
 
 def put(state: ClusterState, command: c.Command, body: PutNetwork) -> RuleResult:
-    """Create or change a network. A network whose wiring changes gets a new number."""
+    """Create or change a network. A change to `NetworkSpec.wiring` assigns a new number."""
     spec, old = body.spec, state.networks.get(body.spec.name)
     if body.expect_revision != (0 if old is None else old.revision):
         raise Refused(Code.CONFLICT, f"network {spec.name} was changed concurrently")
@@ -72,7 +72,10 @@ def put_audit_fields(before: ClusterState, command: c.Command, body: PutNetwork)
 
 
 def _check_name_is_free(state: ClusterState, name: str, users: Sequence[VmRecord]) -> None:
-    """Refuse a name from the nodes' settings, because its VMs would change network unasked."""
+    """Refuse a network name that a node's settings define, or that VMs already use.
+
+    The cluster network would take precedence, and so silently move those VMs to another network.
+    """
     nodes = sorted(node.name for node in state.nodes.values() if name in node.all_networks)
     if nodes or users:
         where = f"the settings of node {nodes[0]}" if nodes else _describe(users)

@@ -1,7 +1,7 @@
 """Decides which VMs may use a network, and on which nodes.
 
-If a node's settings define a network with the name of a cluster network, the cluster network
-applies.
+If a node's settings define a network with the same name as a cluster network, the cluster network
+takes precedence.
 """
 
 from __future__ import annotations

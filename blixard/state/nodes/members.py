@@ -86,10 +86,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Rul
 
 
 def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> RuleResult:
-    """Remove a member, its node and the data that only it had. Its ID is refused from then on.
+    """Remove a member, its node record, and the data that only that node had.
 
-    A voter must be demoted first. Otherwise the other nodes would reject its messages while the
-    Raft configuration still needs its vote.
+    The member's ID is refused from then on. A voter must be demoted first. Otherwise the other
+    nodes would reject its messages while the Raft configuration still needs its vote.
     """
     member = state.members.get(body.name)
     if member is None and body.name not in state.nodes:

@@ -35,7 +35,8 @@ def removal_blocker(state: ClusterState, node: str) -> str:
         reasons.append(
             f"only {node} has {data_loss}: delete them first, or confirm that the data is lost"
         )
-    # The removal gives shared disks to other nodes without fencing the removed host.
+    # Running VMs with shared disks also need the confirmation, because the removal gives those
+    # disks to other nodes without fencing the removed host.
     if writers := sorted(
         vm.name
         for vm in state.vms_on(node)

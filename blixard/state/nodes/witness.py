@@ -1,7 +1,7 @@
 """Rules for the witness: a voter that runs no VMs and breaks the tie between the other voters.
 
-The number of other voters is checked only when the witness gets its vote. The hosts can change
-afterwards, because replacing a host or growing the cluster passes through an odd number.
+The number of other voters is checked only when the witness gets its vote. That number may change
+afterwards, because the number is temporarily odd while a host is replaced or the cluster grows.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ NOT_VERIFIED = "no other node has seen the file that this node wrote: mount the 
 
 
 class StoredDisk(NamedTuple):
-    """A root disk or a volume. `name` is that of the VM or of the volume."""
+    """A root disk or a volume. `name` is the VM's name or the volume's name."""
 
     ref: DiskRef
     name: str
@@ -36,7 +36,7 @@ class StoredDisk(NamedTuple):
 
     @property
     def pools(self) -> set[str]:
-        """The pools that hold the disk or are about to, without the data directory."""
+        """The pools that hold the disk or will hold it after a move. Omits the data directory."""
         return {self.location.pool, self.requested_pool, self.location.target or ""} - {""}
 
 

@@ -40,7 +40,7 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
 
 
 def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
-    """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
+    """Return why the disks on the VM's own node may be lost, or '' if there is no such risk."""
     if unreachable := unreachable_reason(state, vm.node):
         return unreachable
     if damage := known_damage(vm):

@@ -24,7 +24,7 @@ from blixard.state.vm import permits
 DELAYS_SECONDS = (1, 10, 20, 40, 80, 160, 300)
 """The delay before the restart after the first crash in a row, the second, and so on."""
 STABLE_MS = 600_000
-"""A guest that has run for this long since its restart begins again with the first delay."""
+"""If a guest has run this long since its restart, the next crash gets the shortest delay again."""
 
 
 def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:

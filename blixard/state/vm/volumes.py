@@ -43,7 +43,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
     if body.pool is not UNSET:
         volume = replace(volume, pool=body.pool or UNSET)
         if body.size_mib == volume.size_mib:
-            if (vm := state.vm_by_volume(volume.name)) is not None:  # Its worker moves the volume.
+            # Increase the VM's revision to wake the VM's worker, which moves the volume.
+            if (vm := state.vm_by_volume(volume.name)) is not None:
                 state = vm_table.put(state, replace(vm, revision=vm.revision + 1))
             return _put(state, _with_size(volume, body.size_mib)), volume.name
     return _grow(state, volume, body.size_mib), volume.name
@@ -118,7 +119,8 @@ def attach_volumes(
     attached_vms = state.vms_by_volume()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
         volume = _require_attachable(state, disk.volume, new, attached_vms.get(disk.volume))
-        if volume.node != new.node:  # A shared volume goes to the node of its VM.
+        # A volume on a shared pool is reassigned to the node of the VM that attaches the volume.
+        if volume.node != new.node:
             volume = replace(volume, node=new.node, revision=volume.revision + 1)
             state = _put(state, volume)
         if disk.size_mib < volume.size_mib:
@@ -131,7 +133,8 @@ def attach_volumes(
 def is_reachable_from(state: ClusterState, volume: VolumeRecord, node: str) -> bool:
     """Return whether a VM on `node` can attach the volume.
 
-    A shared volume changes its node only while that node has no work left on the file.
+    A volume on a shared pool can be reassigned to `node`, but only while the volume's current node
+    has no pending work on the file, such as a resize or a move.
     """
     if volume.node == node:
         return True
