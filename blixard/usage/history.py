@@ -14,7 +14,7 @@ from blixard.model.requests.usage import GetLocalUsageReply, Usage, UsageRange
 from blixard.usage import rings
 
 HOST = "host"
-"""The subject of the host's history. Every other subject is the UUID of a VM."""
+"""The key ("subject") of the host's history. Every other subject is the UUID of a VM."""
 
 _SUFFIX = ".rings"
 
@@ -68,5 +68,6 @@ def _allocate(fd: int, size: int) -> None:
     try:
         os.posix_fallocate(fd, 0, rings.FILE_BYTES)
     except OSError:
-        os.ftruncate(fd, size)  # a partial allocation would only take the disk's last blocks
+        # Undo a partial allocation, which would waste the disk's last free blocks.
+        os.ftruncate(fd, size)
         raise

@@ -37,7 +37,8 @@ def usage_between(
 ) -> Usage | None:
     """Return the average usage between two readings, or None if there is no usable baseline."""
     if before is None or before.started_at != after.started_at:
-        # The counters of a guest that has just started or arrived were zero at its start.
+        # There is no earlier reading. If the guest has just started or migrated here, use its start
+        # as the baseline, because the counters were zero then.
         if after.read_at - after.started_at > 2 * USAGE_SAMPLE_SECONDS:
             return None
         before = UsageCounters(read_at=after.started_at)

@@ -81,14 +81,15 @@ class UsageRecorder:
         """Start sampling the host."""
         self._sampling_thread = CallThreads("usage-sampling", 1)
         self._history_thread = CallThreads("usage-history", 1)
-        self._history_thread.submit(self._write_backlog)  # measures the storage
+        # The backlog is empty, so this call only takes the first measurement of the file system.
+        self._history_thread.submit(self._write_backlog)
         self._tasks = [
             spawn(self._sample_periodically(), name="usage", on_failure=self._on_failure),
             spawn(self._clean_periodically(), name="usage cleanup", on_failure=self._on_failure),
         ]
 
     def sample_guests_of(self, backend: UsageBackend) -> None:
-        """Sample the guests of a backend too. A witness has no backend."""
+        """Also sample a backend's guests. Not called on a witness (a voter that runs no VMs)."""
         self._backend = backend
 
     async def close(self) -> None:
@@ -142,7 +143,7 @@ class UsageRecorder:
         uuids = await self._call_history(self._history.vm_uuids)
         if all(uuid in self._ports.state().vms for uuid in uuids):
             return
-        # A node that is still catching up may not know a VM that exists.
+        # Catch up with the log first, because an existing VM may be missing from a stale state.
         await self._ports.read_index()
         deleted = [uuid for uuid in uuids if uuid not in self._ports.state().vms]
         await self._call_history(partial(self._history.remove, deleted))
@@ -180,7 +181,9 @@ class UsageRecorder:
                 tried = True
                 try:
                     self._history.add(subject, sample)
-                except OSError as error:  # on a full disk, the files that exist still work
+                except OSError as error:
+                    # Continue with the other samples, because existing files stay writable on a
+                    # full disk.
                     errors.append(error)
         if errors and self._can_write:
             _log.warning("failed to write the usage history", error=str(errors[0]))
