@@ -26,9 +26,9 @@ _EXTENSIONS = (*_PAX, tarfile.XGLTYPE, tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE
 class Kind(Enum):
     """What to do with the bytes that follow a header."""
 
-    FILE = auto()  # they are a file's content
-    EXTENSION = auto()  # pass them to `HeaderParser.add_extension`
-    OTHER = auto()  # skip them
+    FILE = auto()  # the bytes are a file's content
+    EXTENSION = auto()  # pass the bytes to `HeaderParser.add_extension`
+    OTHER = auto()  # skip the bytes
 
 
 class Entry(NamedTuple):

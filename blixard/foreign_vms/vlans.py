@@ -1,4 +1,4 @@
-"""Finds the cluster network that gives an imported interface the VLANs that it had."""
+"""Finds the cluster network with the VLANs that an imported interface had on its old host."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ def keep_vlans(
 ) -> tuple[NicSpec, ...]:
     """Connect each tagged interface to the network with the same VLANs, if there is one.
 
-    If several networks match, the network on a bridge with the old name is chosen. If that leaves
-    a choice, the interface stays as it is, because the networks may lead to different switches.
+    If several networks match, the network whose bridge has the same name as the NIC's old bridge is
+    chosen. If several networks still match, the interface is left unchanged, because the networks
+    may lead to different switches.
 
     :param nics: one interface for each connected NIC of `machine`.
     :param networks: the networks that the new VM may use.
@@ -45,7 +46,7 @@ def creation_hint(card: ForeignNic) -> str:
 
 
 def _vlans(card: ForeignNic) -> tuple[int, str] | None:
-    """Return the NIC's VLAN and trunk in canonical form; None if it has none that are valid."""
+    """Return the NIC's VLAN and trunk in canonical form; None if they are absent or invalid."""
     try:
         vlan, trunk = int(card.vlan or 0), ",".join(vlan_ranges(parse_vlans(card.trunk)))
     except (ValueError, BlixardError):
