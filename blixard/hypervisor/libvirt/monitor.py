@@ -164,7 +164,10 @@ class DomainMonitor:
             self._clock_sync.on_running(uuid, restored=restored)
 
     def on_unfenced(self, uuid: str) -> None:
-        """Handle a guest that the guard has thawed, for which libvirt sends no event."""
+        """Handle a guest that the guard (the self-fencing service) has thawed.
+
+        libvirt sends no event for the thaw.
+        """
         self._clock_sync.on_running(uuid, restored=True)
         self._agent_watch.wake(uuid)
         self.on_change(uuid)

@@ -1,7 +1,8 @@
 """Maintains the nftables table that admits VXLAN packets only from cluster nodes.
 
 The table marks the packets of cluster nodes, and each VXLAN device drops unmarked frames. If a
-reload of the host's firewall removes the table, the networks are therefore closed, not open.
+reload of the host's firewall removes the table, the VXLAN devices therefore drop all frames instead
+of accepting frames from any sender.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ TABLE = "blixard_vxlan"
 SOURCE_PORTS = (512, 1023)
 """The source ports of VXLAN packets.
 
-Guests on the networks user and nat send with their host's address, but never from these ports:
-QEMU has no right to use them, and libvirt translates UDP to ports from 1024.
+These privileged ports keep guests from forging VXLAN packets. Guests on the networks ``user`` and
+``nat`` send with their host's address, but never from these ports: QEMU may not bind them, and
+libvirt's NAT uses only source ports from 1024 upwards.
 """
 _NETLINK_NETFILTER, _NFTABLES_GROUP = 12, 1 << 6  # NFNLGRP_NFTABLES is group 7
 
@@ -53,7 +55,8 @@ def ensure_table(
         f"{source} {ports} {ours} meta mark set {TRUSTED_MARK} accept\n" for source in from_nodes
     )
     spoofing = "".join(f'iifname "{nat_bridge}" {source} drop\n' for source in from_nodes)
-    # Otherwise a guest on the network user could look up the names of another tenant's VMs.
+    # Let only the bridges of cluster networks reach those networks' DNS servers. Otherwise a guest
+    # on the network ``user`` could look up the names of another tenant's VMs.
     servers = sorted(hosts_address(net.spec.subnet) for net in networks if net.spec.subnet)
     hiding = f'ip daddr {{ {", ".join(servers)} }} iifname != "bxn*" drop' if servers else ""
     version = hashlib.sha256(f"{ours}{marking}{spoofing}{hiding}".encode()).hexdigest()[:16]

@@ -9,8 +9,8 @@ has one more port:
 
 The host's bridge gains one port. Its settings and its other ports are never changed.
 
-A device gets its alias last. A device with another alias is incomplete or outdated, and is
-replaced.
+The last step in setting up a device is to set its alias (ifalias). A device without the expected
+alias is therefore incomplete or outdated, and is replaced.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ def bridge_name(number: int) -> str:
 
 
 def resolve(hosts: Iterable[str]) -> list[Address]:
-    """Return one address for each host that has one, preferably IPv4.
+    """Return one address for each host that can be resolved, preferably an IPv4 address.
 
     A name keeps its last address while DNS is down. Loopback addresses are left out, because Debian
-    resolves a host's own name to one.
+    resolves a host's own name to a loopback address.
     """
     addresses = []
     for host in hosts:
@@ -84,7 +84,8 @@ def connect_vxlan(record: NetworkRecord, own: Address | None, peers: Collection[
     """
     device, bridge = f"bxv{record.number}", bridge_name(record.number)
     version = 4 if own is None else own.version
-    # The address of a host behind one-to-one NAT is on none of its interfaces.
+    # Behind one-to-one NAT, no interface has the host's cluster address. The tunnel then uses the
+    # wildcard address.
     uplinks = [] if own is None else query("ip", "address", "show", "to", str(own))
     local = str(own) if uplinks else {4: "0.0.0.0", 6: "::"}[version]  # noqa: S104
     alias, link = f"{_alias(record)} from {local}", _link(device)
@@ -118,7 +119,9 @@ def connect_vlans(record: NetworkRecord) -> None:
     try:
         host_bridge = _host_bridge(spec)
     except BlixardError:
-        disconnect(number)  # a trunk would carry all VLANs if the bridge had stopped filtering
+        # Disconnect the network, because the host's bridge may have stopped filtering VLANs. A
+        # trunk would then carry all VLANs.
+        disconnect(number)
         raise
     link = _link(outer)
     is_complete = (link.get("ifalias"), link.get("master")) == (alias, spec.bridge)
@@ -126,7 +129,8 @@ def connect_vlans(record: NetworkRecord) -> None:
     if not is_complete:
         disconnect(number)
         mtu = ("mtu", str(host_bridge["mtu"]))
-        # A bridge without a fixed MAC address takes the lowest one of its ports.
+        # Use a high MAC address, so that the host's bridge keeps its own. A bridge without a fixed
+        # MAC address takes the lowest address among its ports.
         mac = "fe:ff:" + number.to_bytes(4, "big").hex(":")
         run(
             *("ip", "link", "add", "name", outer, "address", mac, *mtu, "master", spec.bridge),
@@ -213,7 +217,8 @@ def _delete(name: str) -> None:
 
 
 def _bring_up(device: str, *settings: str, alias: str) -> None:
-    # Without this, the host would get an IPv6 address on the device. It fails if IPv6 is disabled.
+    # Keep the host from getting an IPv6 address on the device. The command fails if IPv6 is
+    # disabled, which is harmless.
     run("ip", "link", "set", "dev", device, "addrgenmode", "none", check=False)
     run("ip", "link", "set", "dev", device, *settings, "up")
     run("ip", "link", "set", "dev", device, "alias", alias)

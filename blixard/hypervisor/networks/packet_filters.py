@@ -95,7 +95,8 @@ def _program(rules: Sequence[Sequence[_Match]], verdict: int) -> str:
     """Return a program in tc's notation: `verdict` if any rule matches, otherwise the opposite."""
     instructions: list[tuple[int, int, int, int]] = []
     for rule in rules:
-        # A load beyond the end of the frame would end the program with _PASS.
+        # Check the frame's length first, because a load beyond the end of the frame would end the
+        # program with _PASS.
         length = max(match.offset + match.size if match.offset < _METADATA else 0 for match in rule)
         steps = [(_LOAD_LENGTH, 0), (_JUMP_IF_AT_LEAST, length)]
         for match in rule:

@@ -45,7 +45,10 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Enforcer:
-    """Enforces nothing, which suits a backend whose guests have no network devices."""
+    """The base class of enforcers.
+
+    This class enforces nothing, which suits a backend whose guests have no network devices.
+    """
 
     def __init__(self) -> None:
         self.policy: Callable[[], Policy] = Policy
@@ -67,7 +70,7 @@ class Enforcer:
         self.policy, self._export_path, self._has_vm = read, export_path, has_vm
 
     def confirm(self) -> None:
-        """Note that a quorum has confirmed the state behind the policy.
+        """Note that a quorum has confirmed the state from which the policy is derived.
 
         A daemon can start with an old or empty state. Until this call, the filters that an earlier
         process has left are therefore not replaced.
@@ -91,7 +94,7 @@ class Enforcer:
             self.sync()
 
     def check_nics(self, uuid: str, has_tap_by_mac: Mapping[str, bool]) -> None:
-        """Refuse to run an older definition of a VM whose groups would miss an interface."""
+        """Refuse to run an older definition with a NIC that the VM's groups cannot filter."""
         policy = self.policy()
         for mac, has_tap in has_tap_by_mac.items() if uuid in policy.filtered_vms else ():
             if not (has_tap and mac in policy.nics and policy.nics[mac].uuid == uuid):

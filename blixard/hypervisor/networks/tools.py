@@ -49,6 +49,6 @@ def run_batch(tool: str, commands: Sequence[str]) -> None:
 
 
 def query(tool: str, *arguments: str) -> list[dict[str, Any]]:
-    """Return the objects that a ``show`` command lists; none if its device does not exist."""
+    """Return the objects that a ``show`` command lists; empty if the device does not exist."""
     listed = json.loads(run(tool, "-json", "-details", *arguments, check=False) or "[]")
     return [item for item in listed if item]

@@ -1,7 +1,8 @@
 """Loads a policy into the host's nftables ruleset.
 
-While a host has a filtered VM, every tap device of libvirt is blocked until this module has
-classified the device. A guest therefore cannot run unfiltered, however its device was created.
+While a host has a VM that is in a security group, every tap device of libvirt is blocked until this
+module has classified the device. A guest therefore cannot run unfiltered, regardless of how its
+device was created.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ from blixard.model.errors import BlixardError
 _log = structlog.get_logger(__name__)
 
 RESUME_SECONDS = 300
-"""For how long a guest can continue TCP connections of which its host has no record."""
+"""How long a guest may continue TCP connections that this host has not recorded.
+
+For example, the guest may have opened the connections before a live migration.
+"""
 _OBJECT = re.compile(r"^\t(chain|set|map) (\S+) \{", re.MULTILINE)
 _LINK_EVENTS = 1  # RTMGRP_LINK
 
@@ -40,7 +44,7 @@ class NftablesEnforcer(Enforcer):
     def __init__(self) -> None:
         super().__init__()
         self._lock = threading.Lock()
-        self._may_have_table = True  # from an earlier process
+        self._may_have_table = True  # an earlier process may have left the table
         self._filtered: Mapping[int, FilteredNic] = {}
         self._resume_until: Mapping[int, float] = {}
         self._guard: NftSession | None = None
@@ -56,8 +60,12 @@ class NftablesEnforcer(Enforcer):
             except BlixardError:
                 if policy.local_vms:
                     raise
-                taps = {}  # only security groups and cluster networks require iproute2
-            policy = self.policy()  # a device that has just appeared may belong to a newer VM
+                # Ignore the error, because iproute2 may be missing on a host that uses neither
+                # security groups nor cluster networks.
+                taps = {}
+            # Read the policy again, because a device that has just appeared may belong to a VM that
+            # the earlier policy lacks.
+            policy = self.policy()
             orphans = self._disconnect_orphans(taps)
             taps = {index: tap for index, tap in taps.items() if index not in orphans}
             filtered, unfiltered, owners = self._classify(policy, taps)
@@ -74,7 +82,10 @@ class NftablesEnforcer(Enforcer):
             return len(filtered)
 
     def close(self) -> None:
-        """Remove the guard table, as the end of the process does. The filters stay in force."""
+        """Remove the table of `guard_script`, which also happens when the process exits.
+
+        The filters in the main table stay in force.
+        """
         if self._guard is not None:
             self._guard.close()
         self._guard, self._guard_script = None, ""
@@ -98,7 +109,7 @@ class NftablesEnforcer(Enforcer):
                 loop.remove_reader(events)
 
     def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
-        """Disconnect the filtered guests whose VMs the state lacks, and return their devices.
+        """Disconnect the filtered guests that have no VM record, and return their devices.
 
         After a restore of an older cluster state, the rules of such a guest are unknown.
         """
@@ -126,7 +137,8 @@ class NftablesEnforcer(Enforcer):
             if nic := by_suffix.get(tap.mac[2:]):
                 filtered[index], owners[index] = nic, nic.uuid
             elif tap.owner in policy.filtered_vms or (tap.owner and not self._is_confirmed):
-                # The guest still holds a removed interface, or the policy may be outdated.
+                # Keep the device blocked. Either the guest still holds an interface that was
+                # removed from its VM, or the policy may be outdated.
                 owners[index] = tap.owner
             else:
                 unfiltered.append(index)
@@ -154,7 +166,8 @@ class NftablesEnforcer(Enforcer):
             self._export(ruleset.script((), dict.fromkeys(filtered, RESUME_SECONDS)))
         self._filtered, self._resume_until = filtered, deadlines
         if (script := guard_script(unfiltered)) != self._guard_script:
-            # libnftables ends the process if netlink is unavailable, so nft has to succeed first.
+            # Open the session only after the program nft has succeeded, because libnftables
+            # terminates the calling process if netlink is unavailable.
             self._guard = self._guard or NftSession()
             self._guard.run(script)
             self._guard_script = script

@@ -25,7 +25,10 @@ TABLE, GUARD_TABLE = "blixard_groups", "blixard_groups_guard"
 CONNECTIONS_MAX = 262_144
 """The size of each connection set. Each tenant has its own sets, so no tenant starves another."""
 _MARK = 0x20000000
-"""Tells the guard table that the main table has seen a frame."""
+"""The packet mark that the main table sets on the frames that it has processed.
+
+A second table uses the mark to detect that the main table is missing; see `guard_script`.
+"""
 _SYN = "tcp flags & (syn | ack) == syn"
 _NOT_SYN = "tcp flags & (syn | ack) == ack"
 _CLOSING = "tcp flags & (fin | rst) != 0"
@@ -34,7 +37,10 @@ _PROTOCOLS = {"tcp": "tcp", "udp": "udp", "icmp": "{ icmp, ipv6-icmp }"}
 
 
 class _Direction(NamedTuple):
-    """How a packet names the guest's tap device, the guest (local) and the other side (remote)."""
+    """The nftables expressions for one direction of traffic.
+
+    The expressions select the guest's tap device, the guest (local) and the other side (remote).
+    """
 
     name: str
     hook: str
@@ -119,7 +125,9 @@ class Ruleset:
         ]
         sets = self._sets | {"resuming": ("type iface_index; flags timeout;", timed)}
         table, wanted = f"bridge {TABLE}", {*self._chains, *sets, *self._connection_sets}
-        existing = sorted(existing, reverse=True)  # a map refers to chains
+        # Sort maps before chains, because a chain cannot be deleted while a map refers to that
+        # chain.
+        existing = sorted(existing, reverse=True)
         lines = [f"add table {table}", f"flush table {table}"]
         lines += [f"flush {kind} {table} {name}" for kind, name in existing if name in sets]
         lines += [f"delete {kind} {table} {name}" for kind, name in existing if name not in wanted]
@@ -241,7 +249,7 @@ class Ruleset:
             ]
             resume.append(keep)
         self._chains[f"{way.name}_known_{tenant}"] = known
-        # An allowed packet passes even if its set is full.
+        # The final "accept" passes an allowed packet even if the connection set is full.
         self._chains[f"{way.name}_allow_{tenant}"] = [*allow, "accept"]
         self._chains[f"{way.name}_resume_{tenant}"] = [*resume, "accept"]
 

@@ -51,7 +51,8 @@ def update_taps(
         change = ["alias", alias.strip()]
         if tap.is_disconnected != disconnect:
             change.append("down" if disconnect else "up")
-        run("ip", "link", "set", "dev", tap.name, *change, check=False)  # a guest may stop
+        # Ignore a failure, because the device disappears if its guest stops meanwhile.
+        run("ip", "link", "set", "dev", tap.name, *change, check=False)
 
 
 def _read_tap(link: Mapping[str, Any]) -> Tap:

@@ -124,7 +124,8 @@ class BackupJobs:
     async def _lock_and_clean_up(self, uuid: str) -> bool:
         try:
             return await self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True)
-        except BlixardError:  # The guest is fenced.
+        except BlixardError:
+            # The lock refuses all work for a guest that is frozen for fencing.
             return False
 
     async def _try_clean_up(self, uuid: str) -> bool:

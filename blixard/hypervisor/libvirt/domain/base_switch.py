@@ -29,14 +29,14 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 COPY_WAIT_SECONDS = 2.0
-"""How long one call waits for the copy. The domain's other calls wait meanwhile."""
+"""How long one call waits for the copy. Other calls for the same domain are blocked meanwhile."""
 
 _POLL_SECONDS = 0.05
 _RESUME = b"resume"
 
 
 class SwitchState(NamedTuple):
-    """How far the switch has come. `guest_streams` is true for an active guest before its pivot."""
+    """The progress of the switch. `guest_streams` is true for an active guest before its pivot."""
 
     is_active: bool
     is_saved: bool
@@ -79,7 +79,10 @@ class BaseSwitch:
         domain.blockCopy(ROOT_DISK, target, None, flags)
 
     def pivot_when_ready(self, connect: Any, *, resume_after_error: bool) -> bool:
-        """Pivot and commit if the copy catches up soon. Return whether that has happened."""
+        """Pivot and commit if the copy is ready within `COPY_WAIT_SECONDS`.
+
+        Return whether the switch was committed.
+        """
         domain = self._domain(connect)
         deadline = time.monotonic() + COPY_WAIT_SECONDS
         while True:
@@ -115,7 +118,7 @@ class BaseSwitch:
         flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
         definition = from_xml(domain.XMLDesc(flags))
         # libvirt rewrites the persistent definition at a pivot. If the definition of an inactive
-        # domain still streams, the guest has therefore never run on the copy.
+        # domain still refers to the streamed image, the guest has therefore never run on the copy.
         if root_disk.is_streamed(definition):
             if not domain.isActive():
                 streaming_disk.discard_copy(self._files)

@@ -25,8 +25,8 @@ from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory
 from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.model.errors import BlixardError, Code
 
-# No synchronous writes: libvirt attaches the copy's base image only at the pivot, so QEMU would
-# fill the rest of a partly written cluster with zeros.
+# The flag SYNCHRONOUS_WRITES is omitted on purpose. libvirt attaches the copy's base image only at
+# the pivot, so QEMU would fill the rest of a partly written cluster with zeros.
 FLAGS = libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
 _RESUME = b"resume"
 
@@ -102,7 +102,9 @@ def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
     if domain is not None and domain.isActive():
         if files.move_note.read_bytes() == _RESUME:
             lifecycle.resume(connect, uuid=uuid, owner=owner)
-            write_private(files.move_note, b"")  # A later pause is not this move's.
+            # Clear the request to resume, so that a repeated call does not undo a later, unrelated
+            # pause.
+            write_private(files.move_note, b"")
         refresh_security_profile(domain, files)
     files.move_note.unlink()
 
@@ -112,7 +114,7 @@ def refresh_security_profile(domain: Any, files: VmFiles) -> None:
 
     At a pivot, libvirt writes the profile while the definition still names the old files. QEMU
     keeps its open files, but could not reopen them, as it does during a migration. libvirt has no
-    call that rewrites a profile, but does so when a block copy is cancelled.
+    call that rewrites a profile, but rewrites the profile when a block copy is cancelled.
     """
 
     def cancel_copy() -> None:
@@ -121,7 +123,7 @@ def refresh_security_profile(domain: Any, files: VmFiles) -> None:
 
     scratch = files.switch_scratch
     try:
-        cancel_copy()  # left by a daemon that crashed here
+        cancel_copy()  # a daemon that crashed here may have left a copy running
         scratch.unlink(missing_ok=True)
         throttle = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: 1 << 20}
         domain.blockCopy(ROOT_DISK, root_disk.copy_target_xml(str(scratch)), throttle, FLAGS)

@@ -38,7 +38,8 @@ def update(
         boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
         addresses = dhcp_reservations(domain.nics)
         run_all(
-            # libvirt attaches a volume only if its limits equal those of the attached disks.
+            # Update the limits first, because libvirt attaches a volume only if the volume's limits
+            # equal the limits of the attached disks.
             lambda: update_disk_limits(running, domain.io_limits),
             lambda: update_nics(
                 connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)

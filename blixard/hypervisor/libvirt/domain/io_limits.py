@@ -44,8 +44,9 @@ def update_network_limit(running: Any, limits: IoLimits) -> None:
             if not is_traffic_control_failure(error):
                 raise
             if limits_xml.has_network_limit(nic, _NO_LIMITS):
-                # libvirt leaves the rules that tc has accepted on the tap device, and does not list
-                # them in the XML. They would limit the guest until its next start.
+                # Remove a partly applied limit. After a failure, libvirt leaves the tc rules that
+                # succeeded on the tap device, and does not list those rules in the XML. The rules
+                # would limit the guest until its next start.
                 with suppress_errors(is_traffic_control_failure):
                     _set_network_limit(running, mac, _NO_LIMITS)
             # A BlixardError lets the caller continue with the guest's other changes.

@@ -273,7 +273,10 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
 def _update_saved_nics(
     domain: Any, current: tuple[NicDefinition, ...]
 ) -> tuple[NicDefinition, ...]:
-    """Move a managed save to the current networks. Return the NICs that the guest starts with."""
+    """Update the NICs in a managed save to the VM's current networks.
+
+    Return the NICs that the guest starts with.
+    """
     try:
         saved = from_xml(domain.managedSaveGetXMLDesc(libvirt.VIR_DOMAIN_SAVE_IMAGE_XML_SECURE))
     except libvirt.libvirtError as error:

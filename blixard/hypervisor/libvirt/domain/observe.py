@@ -107,7 +107,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     is_streaming = _is_streaming(definition)
     keeps_name = not active and (
         saved
-        or is_streaming  # the path of the image's socket contains the name
+        or is_streaming  # the path of the image's NBD socket contains the domain's name
         or _query_optional(domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True)
     )
     pid = qemu_pid_by_name(definition.name, definition.uuid) if active else None

@@ -1,8 +1,9 @@
 """Handles the ownership of disks in shared pools. Every function blocks.
 
-libvirt normally gives a disk to QEMU's user at a start, and back to root when the guest ends. A
-host whose guest ends after a migration or a failover would thereby take the disk away from the
-guest on another host. Shared disks are therefore excluded from that, and always belong to QEMU.
+libvirt normally makes QEMU's user the owner of a disk at a start, and makes root the owner again
+when the guest ends. A host whose guest ends after a migration or a failover would thereby take the
+disk away from the guest on another host. Shared disks are therefore exempt from these ownership
+changes, and always belong to QEMU's user.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
 
 
 def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
-    """Make QEMU's user the owner of those `paths` that are shared. Only the VM's node may."""
+    """Make QEMU's user the owner of the `paths` that are in shared pools.
+
+    Only the VM's node may call this function.
+    """
     if shared := list(filter(is_shared, paths)):
         uid, gid = process_owner(connect)
         for path in shared:

@@ -28,7 +28,10 @@ _libc = ctypes.CDLL(None)
 
 
 class _Process(NamedTuple):
-    """A guest's QEMU process. `start_ticks` tells it from a later process with the same pid."""
+    """A guest's QEMU process.
+
+    `start_ticks` distinguishes the process from a later process with the same pid.
+    """
 
     pid: int
     start_ticks: int
@@ -126,7 +129,8 @@ def _file_access_as(owner: os.stat_result) -> Iterator[None]:
     """Let the calling thread, and no other, access files as the user and group of `owner`.
 
     Linux shows /proc/PID/io to the user of the process, and to holders of CAP_SYS_PTRACE. That
-    capability would open the memory of every process to the daemon, so the unit does not grant it.
+    capability would open the memory of every process to the daemon, so the daemon's systemd unit
+    does not grant the capability.
     """
     was_dumpable = _libc.prctl(_PR_GET_DUMPABLE, 0, 0, 0, 0) == 1
     group = _libc.setfsgid(owner.st_gid)

@@ -37,7 +37,7 @@ from blixard.model.syntax.sizes import format_bytes
 T = TypeVar("T")
 
 RESERVE_BYTES = 256 << 20
-"""The free space that a split must leave for the guest's writes during the migration."""
+"""The space that `split_changes` must leave free for the guest's writes during the migration."""
 
 _REASON = "the domain is migrating"
 
@@ -99,7 +99,10 @@ class ChangesCalls:
         return True
 
     async def _inspect(self, uuid: str, since: str) -> tuple[DomainDisks, Mapping[str, int]]:
-        """Return the disks and a running guest's changed bytes, if all changes are known."""
+        """Return the disks and, for a running guest, the number of changed bytes of each disk.
+
+        Raises `untracked_error` if a disk's changes since the checkpoint `since` are unknown.
+        """
         disks, counts = await self._call(uuid, partial(overlays.inspect, uuid=uuid, since=since))
         for disk in disks.disks:
             if disk.read_only:
@@ -133,7 +136,8 @@ class ChangesCalls:
         return found
 
     async def _split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
-        # Only the copying may be cancelled. It can take long, and does not change the disks.
+        # Only the copying of changed blocks may be cancelled, because that step can take a long
+        # time and does not modify the disks.
         await run_uninterrupted(self.exports.before_disk_change(uuid, _REASON))
         disks, _ = await self._inspect(uuid, since)
         files = VmFiles(disks.directory)
@@ -213,13 +217,14 @@ async def apply_received_changes(domain: Domain) -> None:
 
 
 def _disk_below(overlay: Path) -> Path | None:
-    """Return an overlay's disk; None if a crash has interrupted libvirt's creation of the file."""
+    """Return the disk below an overlay; None if a crash has left the overlay incomplete."""
     header = read_header(overlay) if overlay.stat().st_size else None
     return Path(header.backing_path) if header is not None and header.backing_path else None
 
 
 def _remove_split_files(files: VmFiles) -> None:
-    # The note goes last, because it marks the remaining overlays as outdated.
+    # Remove the merge note last. After a crash, the note shows that the remaining overlays are
+    # outdated and must not be merged again.
     for path in files.split_files():
         if path != files.merge_note:
             path.unlink()

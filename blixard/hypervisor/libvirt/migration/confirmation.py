@@ -19,10 +19,13 @@ from pathlib import Path
 from blixard.hypervisor.libvirt.domain import observe
 
 POLL_SECONDS = 0.003
-"""The file is polled only during the switchover, and is on a tmpfs."""
+"""Polling is cheap: the status file is on a tmpfs, and is polled only during the switchover."""
 
 _CONFIRMED = re.compile(rb"<job [^>]*async='migration out' phase='confirm3'")
-"""The target has reported the complete guest. After a failure, the phase is confirm3_cancelled."""
+"""Matches the phase that libvirt enters once the target has confirmed the complete guest.
+
+After a failure, the phase is confirm3_cancelled instead.
+"""
 
 
 async def kill_when_confirmed(name: str, uuid: str) -> bool:
@@ -39,7 +42,7 @@ async def kill_when_confirmed(name: str, uuid: str) -> bool:
     if pid is None:
         return False
     try:
-        # Unlike a PID, the descriptor cannot come to refer to another process.
+        # Use a pidfd, because a PID could be reused by another process.
         process = os.pidfd_open(pid)
     except OSError:
         return False
@@ -59,7 +62,8 @@ async def _wait_for_confirmation(status_file: Path) -> None:
 
 
 def _is_confirmed(status_file: Path) -> bool:
-    # The domain's definition follows libvirt's own elements, and contains text from users.
+    # Search only libvirt's own elements. The domain's definition, which follows them, contains text
+    # from users that could match.
     own_elements = status_file.read_bytes().partition(b"<domain ")[0]
     return _CONFIRMED.search(own_elements) is not None
 
@@ -68,4 +72,4 @@ def _kill(process: int) -> None:
     try:
         signal.pidfd_send_signal(process, signal.SIGKILL)
     except ProcessLookupError:
-        return  # libvirt was faster
+        return  # libvirt has already ended the process

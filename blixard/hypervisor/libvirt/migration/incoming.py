@@ -285,7 +285,8 @@ def _can_use_direct_io(domain: Domain) -> bool:
     }
     with ExitStack() as probes:
         files = [Path(domain.overlay.base_path)]
-        for directory in filterfalse(is_shared, directories):  # Shared pools are known to work.
+        # Skip shared pools, because a node accepts a shared pool only if O_DIRECT works there.
+        for directory in filterfalse(is_shared, directories):
             make_directory(directory)
             files.append(Path(probes.enter_context(NamedTemporaryFile(dir=directory)).name))
         return supports_direct_io(*files)

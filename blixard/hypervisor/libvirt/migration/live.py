@@ -89,8 +89,9 @@ def migrate(
     parameters: dict[str, Any] = dict(options)
     flags |= FLAGS
     if (copied := disks_to_copy(live)) is not None:
-        # libvirt calls a migration unsafe unless it knows the file system to be shared. The nodes
-        # have proved that the pool is shared, and `disks_to_copy` has checked the cache mode.
+        # libvirt refuses a migration as unsafe unless libvirt recognizes the file system as shared.
+        # The nodes have proved that the pool is shared, and `disks_to_copy` has checked the cache
+        # mode.
         flags |= libvirt.VIR_MIGRATE_UNSAFE
         if copied:
             parameters[libvirt.VIR_MIGRATE_PARAM_MIGRATE_DISKS] = copied
@@ -133,7 +134,8 @@ def data_path_options(
     host = f"[{native.address}]" if ":" in native.address else native.address
     parameters: dict[str, str | int] = {
         libvirt.VIR_MIGRATE_PARAM_URI: f"tcp://{host}:{native.memory_port}",
-        # Not DISKS_PORT: libvirt never releases such a port, and refuses it the second time.
+        # Do not use DISKS_PORT: libvirt never releases a port that is given that way, and refuses
+        # the port for the next migration.
         libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"tcp://{host}:{native.disks_port}",
         libvirt.VIR_MIGRATE_PARAM_LISTEN_ADDRESS: native.address,
         libvirt.VIR_MIGRATE_PARAM_TLS_DESTINATION: native.server_name,

@@ -73,7 +73,8 @@ def collect_domain(
 def read_metadata(domain: Any) -> DomainMetadata:
     """Return a virDomain's metadata, with this host's paths.
 
-    Raises FAILED_PRECONDITION if libvirt lacks snapshots since an earlier migration.
+    Raises FAILED_PRECONDITION if the snapshots' metadata has not been restored after an earlier
+    migration.
     """
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     if VmFiles(domain_directory(parse_xml(xml))).snapshot_note.exists():
@@ -118,7 +119,7 @@ def transfer_names(root: Element, own_files: Iterable[Path]) -> dict[str, Path]:
 
 
 def is_domain_file(name: str) -> bool:
-    """Return whether a name in a transfer is that of a volume or of a file of the domain."""
+    """Return whether a name in a transfer denotes a volume or a file in the domain's directory."""
     return name.startswith((_DOMAIN_FILE_PREFIX, VOLUME_PREFIX))
 
 

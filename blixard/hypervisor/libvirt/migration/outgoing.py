@@ -72,7 +72,8 @@ class OutgoingMigrations:
                 return await self._send_live(
                     uuid, layout, sockets, limits, on_progress, native=native, on_left=on_left
                 )
-            # Collecting the files can fail before the sender runs, while an abort waits for it.
+            # Always close the sender. If collecting the files fails, the sender never runs, and a
+            # concurrent abort would wait for the sender forever.
             with closing(OfflineSender(limits, on_progress)) as offline_sender:
                 files = self._send_files(uuid, layout, sockets, offline_sender)
                 return await self._track_outgoing(uuid, offline_sender, files)

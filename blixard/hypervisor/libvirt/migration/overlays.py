@@ -34,7 +34,7 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 MERGE_WAIT_SECONDS = 2.0
-"""How long one call waits for a merge, which must be less than the timeout of a call."""
+"""How long one call waits for a merge. The value must be below the timeout of libvirt calls."""
 APPARMOR_DIRECTORY = Path("/etc/apparmor.d/libvirt")
 
 _POLL_SECONDS = 0.02
@@ -79,7 +79,8 @@ def create(
         qmp_command(domain, "block-dirty-bitmap-add", node=disk.node, **bitmap)
     overlays = {disk.name: files.overlay(Path(disk.path)) for disk in disks.writable}
     domain.snapshotCreateXML(snapshot_xml(domain.XMLDesc(), overlays), _SNAPSHOT_FLAGS)
-    # libvirt creates each bitmap in the overlay too, but empty, and migrates only that bitmap.
+    # Copy each bitmap's content to the overlay. libvirt creates the overlay's bitmaps empty, and
+    # migrates only those bitmaps.
     layered = {disk.name: disk for disk in inspect_disks(connect, uuid=uuid, owner=owner).disks}
     for disk in disks.writable:
         for name in filter(None, (*disk.bitmaps, checkpoint)):
@@ -180,10 +181,11 @@ def allow_writes(rules: Path, disk: str) -> None:
 
 
 def outdated_overlays(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> set[Path]:
-    """Return the overlays of a stopped domain that a live merge has made older than their disks.
+    """Return a stopped domain's overlays that were already merged while the guest ran.
 
-    The merge note lists an overlay just before the guest switches to the disk. libvirt removes the
-    overlay from the definition once the guest has switched.
+    The disks below these overlays may have newer data. An overlay is added to the file
+    `VmFiles.merge_note` just before the guest switches to the disk. libvirt removes the overlay
+    from the definition once the guest has switched.
     """
     if not files.merge_note.exists():
         return set()
@@ -241,7 +243,8 @@ def _layered_disks(root: Element) -> dict[Path, Element]:
 
 
 def _check_mergeable(domain: Any, layered: Mapping[Path, Element]) -> None:
-    # libvirtd does not know of an overlay if it crashed just after creating it.
+    # Ask QEMU, because libvirtd loses track of an overlay if libvirtd crashes just after creating
+    # the overlay.
     for device in qmp_command(domain, "query-block"):
         path = Path(device.get("inserted", {}).get("image", {}).get("filename", ""))
         if is_overlay(path) and path not in layered:

@@ -40,7 +40,7 @@ POLL_SECONDS = 0.5
 
 ABORT_RETRY_SECONDS = 0.2
 STUCK_ABORT_ATTEMPTS = 10
-"""The number of aborts without effect after which QEMU may have missed the first one."""
+"""After this many aborts without effect, assume that QEMU has missed the first abort."""
 
 SWITCHOVER_TASK_SECONDS = 2.0
 """The most that the `on_switchover` task may add to the downtime."""

@@ -97,7 +97,11 @@ def sync(
 
 
 def _is_deleted(number: int, cluster_id: str, cluster: ClusterNetworks) -> bool:
-    """Return False for a network that is newer than the state, as while the log is replayed."""
+    """Return whether a network that is missing from the cluster state has been deleted.
+
+    A number above `last_number` means that the local state is behind, for example while the log is
+    replayed. Such a network is not deleted.
+    """
     if cluster_id == cluster.cluster_id:
         return number <= cluster.last_number
     return bool(cluster.cluster_id)  # the host has joined another cluster
@@ -166,7 +170,10 @@ def _create(connect: Any, network: ClusterNetwork, cluster_id: str, owner: str) 
 
 
 def _remove(connect: Any, number: int) -> None:
-    """Remove the libvirt network last, because `sync` finds leftovers only through libvirt."""
+    """Remove a cluster network from this host.
+
+    The libvirt network is removed last, because `sync` finds leftovers only through libvirt.
+    """
     name = cluster_network_name(number)
     links.disconnect(number)
     dhcp.remove_files(name, links.bridge_name(number))

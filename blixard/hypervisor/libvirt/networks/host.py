@@ -54,7 +54,7 @@ def prepare(
 
 
 def check_security_groups(uuid: str, nics: Iterable[NicDefinition], table: NetworkTable) -> None:
-    """Raise FAILED_PRECONDITION if the VM's security groups would miss one of these NICs."""
+    """Raise FAILED_PRECONDITION if the VM's security groups cannot filter one of these NICs."""
     table.security_groups.check_nics(uuid, {nic.mac: nic.kind != USER for nic in nics})
 
 

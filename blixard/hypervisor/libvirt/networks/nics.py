@@ -95,7 +95,8 @@ def update_nics(
             _connect(running, attached[definition.mac], definition)
     for mac, element in _interfaces(running).items():
         if mac in desired and mac not in unreleased:
-            _set_link(running, element, "up")  # also if an earlier, failed call set the link down
+            # This also restores a link that an earlier, failed call has set down.
+            _set_link(running, element, "up")
     for definition in to_connect:
         if definition.mac not in attached:
             _attach(running, definition, models[definition.mac], boot_rom=boot_roms)

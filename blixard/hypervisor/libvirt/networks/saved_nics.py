@@ -1,7 +1,8 @@
 """Updates the NICs in the definition that libvirt stores with a guest's saved memory. No I/O.
 
-A snapshot or a managed save names the networks of its time. Since then, a network may have been
-deleted, or the VM may have been transferred to a tenant that must not reach the network.
+A snapshot or a managed save names the networks that the VM had when the memory was saved. Since
+then, a network may have been deleted, or the VM may have been transferred to a tenant that must not
+reach the network.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ _TAP_KINDS = (NETWORK, BRIDGE)
 
 
 def use_current_networks(definition: Element, current: Sequence[NicDefinition]) -> bool:
-    """Connect each NIC to the network of the current NIC with its MAC. Return whether any changed.
+    """Connect each saved NIC to the network of the current NIC that has the same MAC.
 
-    The saved memory requires the same devices, so no NIC is removed, or moved to or from ``user``.
+    Return whether any NIC changed. The saved memory requires the same devices, so no NIC is
+    removed, or moved to or from ``user``.
     """
     elements, changed = interfaces(definition), False
     for nic in current:

@@ -42,7 +42,10 @@ def save(domain: Any, name: str, tpm_directory: Path) -> None:
 
 @contextmanager
 def restored(domain: Any, state: SnapshotBootState | None, tpm_directory: Path) -> Iterator[None]:
-    """Restore the state of a domain that is off. Undo that if the revert in the block fails."""
+    """Restore the boot state of a domain that is off, for the revert in the `with` block.
+
+    If the revert fails, the previous boot state is put back.
+    """
     if state is None:
         yield
         return
@@ -59,7 +62,8 @@ def restored(domain: Any, state: SnapshotBootState | None, tpm_directory: Path) 
         install(state)
         yield
     except (BlixardError, libvirt.libvirtError):
-        # After a lost connection, this call raises, and the repeated revert decides.
+        # If the connection was lost, the revert's outcome is unknown. `isActive` then raises, so
+        # nothing is undone, and the caller repeats the revert.
         if not domain.isActive():
             install(before)
         raise

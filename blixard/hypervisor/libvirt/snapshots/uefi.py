@@ -94,7 +94,8 @@ def load(connect: Any, snapshot: Element) -> Any:
         _run_job(domain, "snapshot-load", snapshot.findtext("name", ""))
         with file_errors("writing the UEFI variables"):
             write_variables(domain)
-        # Last, because the new definition shows that the revert has happened.
+        # Replace the persistent definition last, because the new definition shows that the revert
+        # has happened.
         persistent = live if inactive is None else inactive
         persistent.tag = "domain"
         connect.defineXMLFlags(to_xml(persistent), 0)

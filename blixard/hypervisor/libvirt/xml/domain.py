@@ -233,7 +233,7 @@ def _revert_request_number(root: Element) -> int:
 
 
 def domain_directory(root: Element) -> Path:
-    """Return a domain's directory, which holds the root disk unless that is in a storage pool."""
+    """Return a domain's directory. The root disk is there too, unless the disk is in a pool."""
     mark = root.find(f"metadata/{_MARK}")
     directory = None if mark is None else mark.get("directory")
     return Path(directory) if directory else Path(root_disk_path(root)).parent

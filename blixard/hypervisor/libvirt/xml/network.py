@@ -104,7 +104,8 @@ def cluster_network_xml(
             root,
             hosts_file,
             cluster_dns_domain(record.spec.name),
-            # No dynamic range: the servers on different hosts would lease the same addresses.
+            # There is no dynamic range, because the DHCP servers on different hosts would lease the
+            # same addresses.
             f"dhcp-range={network.network_address},static,{network.netmask}",
             "dhcp-authoritative",  # renew the lease of a guest that comes from another host
             f"dhcp-lease-max={2 * room(subnet)}",
