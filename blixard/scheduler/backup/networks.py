@@ -68,7 +68,7 @@ def fall_back_to_current_nics(
 def release_unavailable_addresses(
     state: ClusterState, spec: VmSpec, node: str
 ) -> tuple[VmSpec, tuple[str, ...]]:
-    """Remove the address and forwarded ports of each interface that cannot have them on `node`."""
+    """Remove an interface's address and forwarded ports if they are unavailable on `node`."""
     nics, warnings = list(spec.nics), []
     for position, nic in enumerate(spec.nics):
         if not (nic.address or nic.forwards):

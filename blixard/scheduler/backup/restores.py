@@ -69,7 +69,8 @@ def adapt_spec(
         replaced_vm is not None
         and (groups := replaced_vm.spec.security_groups) != spec.security_groups
     ):
-        # The backup's groups may be more permissive, deleted, or those of a former tenant.
+        # Keep the current groups. The backup's groups may be more permissive, may have been
+        # deleted, or may belong to a former tenant.
         spec = replace(spec, security_groups=groups)
         warnings.append(f"the VM keeps its current security groups: {', '.join(groups) or 'none'}")
     for drive in ("cdrom", "drivers"):
