@@ -1,4 +1,7 @@
-"""Lists the running backups and restores. Each node knows only its own, so all nodes are asked."""
+"""Lists the running backups and restores.
+
+Each node knows only its own jobs, so all nodes are asked.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,10 @@ async def list_backup_jobs(
 def track_restore(
     ctx: CallContext, backup: VmBackup, name: str, tenant: str, progress: ProgressListener
 ) -> AbstractContextManager[ProgressListener]:
-    """List a restore, unless it is a dry run, until the context exits. See `BackupJobs.track`."""
+    """Register a restore as a running job until the context exits.
+
+    A dry run is not registered. See `BackupJobs.track`.
+    """
     node_ctx, request = ctx.node_ctx, ctx.call.request
     assert isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest)
     if request.dry_run:

@@ -12,7 +12,10 @@ from blixard.state.network.usage import networks_on
 
 
 def with_vlan_networks(ctx: CallContext, machine: Machine, spec: VmSpec) -> VmSpec:
-    """Return the spec with the networks that keep the VLANs, among those that the VM may use."""
+    """Return the spec with each tagged interface on a network that has the same VLANs.
+
+    Only the networks that the VM may use are considered.
+    """
     state, tenant = ctx.node_ctx.state, ctx.new_vm_owner()
     node = state.nodes.get(ctx.node_ctx.node)
     offered = () if node is None else networks_on(state, node)
