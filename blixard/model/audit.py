@@ -23,8 +23,8 @@ class AuditEvent(Value, frozen=True):
     `sequence` counts from 1 within `chain`. `principal` is the authenticated identity, and `caller`
     is the name that the client declared. `method` is ``Service/Method``, or the name of a Raft
     command that blixardd proposed without a request. `fields` lists the changed fields. `code` is
-    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. `count` is how
-    many times a denied call was made in the period that the record covers.
+    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. Repeats of a
+    denied call can share one record, and `count` is the number of those calls.
 
     `hash` covers all other fields, including `previous`, the hash of the preceding record. `tenant`
     owns the resource; it is empty for cluster-wide resources and in records written before version

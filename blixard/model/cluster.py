@@ -54,7 +54,8 @@ class Token(Value, frozen=True):
 
     `expires_at_ms` is 0 if the token never expires; for a revoked token it is the time of
     revocation. `tenants` are the tenants that the token may act for; empty means all. If
-    `delegated` is true, the role also applies to those tenants' tokens and audit records.
+    `delegated` is true, the token may also access those tenants' tokens and audit records, as far
+    as its role allows.
     """
 
     id: str = ""
@@ -71,7 +72,7 @@ class MemberState(StrEnum):
     """A member's state as the leader sees it. Other nodes know only their own state."""
 
     JOINING = "joining"  # admitted, but not yet in the Raft configuration
-    CATCHING_UP = "catching_up"  # lags by more than the log entries that are being sent to it
+    CATCHING_UP = "catching_up"  # lacks more log entries than are in flight to the member
     READY = "ready"
     UNREACHABLE = "unreachable"
     UNKNOWN = "unknown"  # the responding node is not the leader, or the member is an agent node

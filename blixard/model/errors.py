@@ -59,9 +59,11 @@ class Reason(StrEnum):
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters
     HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
-    GUEST_FENCED = "guest_fenced"  # the guest is armed, and its node has no valid lease or guard
+    # The VM may fail over automatically, so its guest may run only while its node has a valid lease
+    # and a running self-fencing service. One of the two is missing.
+    GUEST_FENCED = "guest_fenced"
     LEASE_BANNED = "lease_banned"  # the node may not renew its lease: its host is being powered off
-    WITNESS = "witness"  # a witness cannot do this, or the rules for witnesses forbid it
+    WITNESS = "witness"  # the request breaks a rule for witnesses (voters that run no VMs)
     SIGN_IN_LINK_INVALID = "sign_in_link_invalid"  # the link is unknown, expired or already used
     SIGN_IN_RATE_LIMITED = "sign_in_rate_limited"  # too many attempts from the address have failed
     OIDC_MISCONFIGURED = "oidc_misconfigured"  # the OIDC settings do not fit the identity provider

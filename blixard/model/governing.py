@@ -63,7 +63,9 @@ class QuotaRecord(Value, frozen=True):
 
 
 class TenantQuota(Value, frozen=True):
-    """A tenant's limits and current usage. If `own` is false, the limits are the default quota.
+    """A tenant's limits and current usage.
+
+    If `own` is false, the tenant has no quota of its own, and the default quota sets the limits.
 
     `backup_used` is None if the tenant has no backup limit, or if a backup store does not respond.
     It is also None in the reply to a request that changes the quota.

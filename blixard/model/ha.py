@@ -46,12 +46,12 @@ class LeaseState(StrEnum):
 class FencedBy(StrEnum):
     """The evidence that the armed guests of a node no longer run."""
 
-    LEASE = "lease"  # the lease and the watchdog's timeout have passed
+    LEASE = "lease"  # the lease has ended, and then the timeout of the host's watchdog has passed
     BMC = "bmc"  # the host's BMC reported that the power is off
 
 
 class HaState(StrEnum):
-    """How well a VM with high availability is covered."""
+    """Whether a VM with high availability can fail over, or is failing over."""
 
     PROTECTED = "protected"  # the VM would fail over if its host failed now
     UNPROTECTED = "unprotected"  # the VM would not fail over
@@ -63,8 +63,8 @@ class VmHa(Value, frozen=True):
     """The public view of a VM's high availability.
 
     `target` is the node to which the VM would fail over, and `loss_seconds` is the lag of the
-    replica there. `starts` is false for a guest that would stay off. `message` says why the VM is
-    unprotected or waiting.
+    replica there. `starts` is false if the guest would stay off after the failover. `message` says
+    why the VM is unprotected or waiting.
     """
 
     name: str = ""

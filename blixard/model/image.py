@@ -52,9 +52,9 @@ class ImageRules(Value, frozen=True):
 
     `replicas` is the number of replicas per image. `predict` prefetches images that a node is
     likely to need. A replica is unneeded if no VM or placement requires it. An unneeded replica is
-    evicted after `unused_days` without a VM start. It is also evicted when the number of newer
-    versions reaches `versions`. In both fields, 0 disables the rule. Regardless of these rules, an
-    unneeded replica is evicted when the image store is full.
+    evicted after `unused_days` without a VM start. An unneeded replica is also evicted once its
+    image has at least `versions` newer versions. In both fields, 0 disables the rule. Regardless of
+    these rules, an unneeded replica is evicted when the image store is full.
 
     `streaming` lets a new VM start while its image arrives, unless the VM's spec says otherwise.
     """
@@ -69,7 +69,7 @@ class ImageRules(Value, frozen=True):
 class SourceFile(Value, frozen=True):
     """The file that an image was imported from.
 
-    The file is recorded only if the image's own SHA-256 does not fully identify it.
+    The file is recorded only if it differs from the stored image, or if its SHA-512 is known.
 
     `form` names the container formats, such as ``vmdk in tar``; '' if the file is the image itself.
     `sha512` is set if it was verified.

@@ -1,4 +1,4 @@
-"""Keeps the released import paths of the modules that have moved into subpackages.
+"""Keeps the import paths of earlier releases working for modules that moved into subpackages.
 
 An old path yields the same module object as the new path, so both share their classes.
 """
@@ -47,13 +47,16 @@ def moved_module(name: str) -> ModuleType:
 
 
 class MovedModuleFinder:
-    """Finds and loads the old paths. It avoids `importlib.abc`, whose import slows down the CLI."""
+    """Finds and loads the old paths.
+
+    The class does not inherit from `importlib.abc`, because that import would slow down the CLI.
+    """
 
     def find_spec(self, path: str, *_: object) -> ModuleSpec | None:
         package, _dot, name = path.rpartition(".")
         if package != PACKAGE or name not in NEW_PATHS:
             return None
-        return ModuleSpec(path, self)  # type: ignore[arg-type]  # a loader by its methods
+        return ModuleSpec(path, self)  # type: ignore[arg-type]  # a duck-typed loader
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Requests the default placeholder, which `exec_module` replaces."""

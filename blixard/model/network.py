@@ -74,8 +74,9 @@ class NetworkSpec(Value, frozen=True):
 class NetworkRecord(Value, frozen=True):
     """A cluster network in the replicated state.
 
-    `number` names the hosts' devices and determines the VNI. A number is never used twice, so a
-    node that has missed a deletion cannot connect the old network to a new one.
+    `number` determines the VNI and the names of the network's devices on each host. A number is
+    never used twice, so a node that has missed a deletion cannot connect the old network to a new
+    one.
     """
 
     spec: NetworkSpec

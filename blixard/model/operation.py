@@ -2,9 +2,9 @@
 
 Operations are kept in the replicated state, so they continue if a client or a daemon exits.
 
-A plan is an operation on several VMs: a drain, a return or a rebalance. A run permit is the
-exclusive right of one node to run a VM, and its epoch increases each time the permit moves to
-another node.
+A plan is an operation on several VMs: it drains a node, migrates VMs back to a node after a drain,
+or rebalances the cluster. A run permit is the exclusive right of one node to run a VM, and its
+epoch increases each time the permit moves to another node.
 """
 
 from __future__ import annotations
@@ -85,8 +85,9 @@ class ReplicaPlanRecord(Value, frozen=True):
     If the attempt does not use the replica, `reason` says why.
 
     :param since: the checkpoint of the replica on the target.
-    :param checkpoint: the name of the checkpoint at which the source's disks become a replica.
-    :param reversed: that replica, once the source has stored it.
+    :param checkpoint: after the migration, the disks left on the source serve as a replica of the
+        VM. This is the name of that replica's checkpoint.
+    :param reversed: the record of the replica on the source, once the source has stored it.
     """
 
     reason: str = ""
@@ -100,7 +101,7 @@ class Unmovable(StrEnum):
     """The drain policy for a VM that cannot migrate."""
 
     REFUSE = "refuse"  # the drain does not start
-    SHUT_DOWN = "shut_down"  # the VM is shut down, and restarted when the node returns
+    SHUT_DOWN = "shut_down"  # the VM is shut down, and restarted when the node is uncordoned
     LEAVE = "leave"  # the VM keeps running on the node
 
 
@@ -155,9 +156,9 @@ class StepRecord(Value, frozen=True):
 class PlanRecord(Value, frozen=True):
     """The ordered steps of an operation on several VMs. Up to `at_once` steps run concurrently.
 
-    `deadline_age_ms` is the deadline; 0 for none. It is expressed as an age of the cluster state
-    (elapsed monotonic time), so that a wrong wall clock does not affect it. `force` overrides
-    advisory checks, as for a single migration.
+    `deadline_age_ms` is the deadline; 0 for none. The deadline is compared with
+    `ClusterState.age_ms`, a counter of elapsed monotonic time, so that a wrong wall clock has no
+    effect. `force` overrides advisory checks, as for a single migration.
     """
 
     steps: tuple[StepRecord, ...]
@@ -193,12 +194,13 @@ class OperationRecord(Value, frozen=True):
     `attempts` counts the attempts that failed with a transient error.
 
     `sending` means that the source has begun to send the guest, which may now be on either node.
-    `arrived` means that the target has the complete guest, but does not know whether it may resume
-    it. `left_on` are the nodes that still have files to clean up. The VM cannot migrate to such a
-    node until the cleanup is done.
+    `arrived` means that the target has the complete guest, but does not know yet whether the guest
+    may resume there. `left_on` are the nodes that still have files to clean up. The VM cannot
+    migrate to such a node until the cleanup is done.
 
     `turn` is a counter of the operation's transitions. A command based on an earlier `turn` is
-    stale, even if the operation is in the same state again. UNSET means false or none.
+    stale, even if the operation is in the same state again. In the optional fields, UNSET stands
+    for false, zero or empty.
 
     From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
     `overdue` describes a missed deadline. It is set if the leader could not end the migration when
@@ -284,7 +286,8 @@ class Operation(Value, frozen=True):
     ID of the parent operation. `waits_for` is the node that blocks a migration: until that node
     responds, the migration can neither continue nor end. `message` then names the remedy.
     `data_path` is None for an operation on several VMs, and until the source has chosen the path.
-    `replica` is None if the target has no replica of the VM, and until the target has prepared.
+    `replica` is None if the target has no replica of the VM, and also until the target has prepared
+    for the migration.
     """
 
     id: str = ""

@@ -81,8 +81,8 @@ class CordonRecord(Value, frozen=True):
     """A cordon: the node accepts no new VMs and starts none.
 
     `stopped` are the UUIDs of the VMs that were shut down because they could not migrate; they
-    restart when the node returns. `operation` is the drain that cordoned the node; UNSET if an
-    operator cordoned the node directly.
+    restart when the node is uncordoned. `operation` is the drain that cordoned the node; UNSET if
+    an operator cordoned the node directly.
     """
 
     node: str
@@ -105,8 +105,9 @@ class NodeState(StrEnum):
 class NodeLoad(Value, frozen=True):
     """A node's allocated resources and its limits (`most_memory_mib`, `most_vcpus`).
 
-    The allocation counts running guests, incoming VMs, and VMs that are due to return to the node.
-    `disk_mib` and `free_disk_mib` are the node's last reported values; 0 if it has not reported.
+    The allocation counts running guests, incoming VMs, and VMs that are due to migrate back to the
+    node after a drain. `disk_mib` and `free_disk_mib` are the node's last reported values; 0 if it
+    has not reported.
     """
 
     memory_mib: int = 0

@@ -53,8 +53,9 @@ class PoolSpec(Value, frozen=True):
 class PoolReport(Value, frozen=True):
     """What a node has found in a pool.
 
-    `token` names a file that the node has created in the pool; '' until the node has done so.
-    `problem` says why the node cannot use the pool now.
+    `token` names a marker file that the node has created in the pool; '' until the node has done
+    so. Other nodes look for this token file to verify that they see the same file system. `problem`
+    says why the node cannot use the pool now.
     """
 
     token: str = ""
@@ -104,7 +105,8 @@ class DiskLocation(Value, frozen=True):
 
     :param target: the pool to which the disk is being copied; None if no move is in progress.
     :param obsolete: the pool with a copy that the disk's node has yet to delete, or None.
-    :param turn: counts the steps of moves, so that a delayed command is refused.
+    :param turn: a counter that increases with each step of a move. A command that carries an older
+        value is stale, and is refused.
     :param error: why the latest move failed.
     """
 

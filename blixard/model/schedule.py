@@ -62,7 +62,8 @@ class ScheduleRecord(Value, frozen=True):
 
     Due times are counted from `since_ms`. `author` is the principal that last set the schedule, in
     encoded form; each backup is authorized as that principal. `uuid` distinguishes the schedule
-    from a deleted one of the same name, and is UNSET if it was created before feature level 13.
+    from a deleted one of the same name, and is UNSET if the schedule was created before feature
+    level 13.
     """
 
     spec: BackupScheduleSpec

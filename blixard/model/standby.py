@@ -80,8 +80,9 @@ class StandbyRecord(Value, frozen=True):
 
     :param epoch: the epoch of the run permit under which the checkpoint was taken.
     :param volumes: the sorted UUIDs of the volumes in the replica.
-    :param at_rest: the value of `VmRecord.rest` if the guest was stopped at the checkpoint, and
-        otherwise ''. While that value is unchanged, the replica is up to date.
+    :param at_rest: '' if the guest was running at the checkpoint. Otherwise the value of
+        `VmRecord.rest` at that time, which changes when the VM starts or is modified. While the two
+        values are equal, the replica is up to date.
     :param error: why the last update failed, or what went wrong with its file system freeze.
     """
 

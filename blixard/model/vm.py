@@ -156,7 +156,7 @@ class DiskSpec(Value, frozen=True):
 class Autostart(StrEnum):
     """Whether a VM starts when its host has booted."""
 
-    PREVIOUS = "previous"  # if it was running before
+    PREVIOUS = "previous"  # if the VM was running when the host went down
     ALWAYS = "always"
     NEVER = "never"
 
@@ -238,8 +238,8 @@ class VmStatus(Value, frozen=True):
     `protection` is the replication status; None for a VM without replication. `disk_damage`
     describes which of the VM's own disks failed their check; '' for none. `ha` is None for a VM
     without high availability. `crash_restarts` counts the restarts after a crash of the guest.
-    `streaming` is true until the root disk of a VM that started without its image is local.
-    `pool` is the storage pool that holds the root disk now.
+    `streaming` is true if the VM started before its node had the whole image, and does not read
+    from a complete local copy yet. `pool` is the storage pool that holds the root disk now.
     """
 
     state: VmState = VmState.CREATING

@@ -70,7 +70,7 @@ class VmBackupStore(Value, frozen=True):
     when the last scrub (periodic verification) finished, or 0.
 
     `encrypted` means that the node is configured with a key for the store. `key_id` identifies that
-    key; it is '' unless the key has opened the store.
+    key; it is '' until the node has opened the store successfully with the key.
     """
 
     name: str = ""

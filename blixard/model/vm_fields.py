@@ -63,8 +63,8 @@ class Field(Value, frozen=True):
 
     `change` is for documentation; :func:`change_of` gives the effect of a specific change.
     `redefines` marks a field that is part of the domain definition but can change live.
-    `changes_from_level` is the first feature level at which the field may be changed. Log entries
-    from lower levels are still applied under the older rule.
+    `changes_from_level` is the first feature level at which the field may be changed. When a log
+    entry of a lower level is applied, the field still counts as immutable.
     """
 
     name: str

@@ -69,10 +69,10 @@ class OldDiskRecord(Value, frozen=True):
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
 
-    `paths` lists the disk files, and is empty until the node has set them aside. While it is empty,
-    the node may still have the VM's domain, and even a running guest. `split_brain_at_ms` is when
-    the node reported that this guest was still running; UNSET if it was not, and before
-    INTEGRITY_LEVEL.
+    `paths` lists the disk files, and is empty until the node has set the files aside, by moving
+    them out of the VM's paths. While `paths` is empty, the node may still have the VM's domain, and
+    even a running guest. `split_brain_at_ms` is when the node reported that this guest was still
+    running; UNSET if there was no such report, and always before INTEGRITY_LEVEL.
     """
 
     id: str
@@ -132,9 +132,9 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
     desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
 
-    `expired_renewal` marks an automatic failover, from HA_LEVEL on. The lease of the VM's node has
-    expired, and the value is the number of the last renewal. The expiry takes the place of
-    `host_is_off`.
+    `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
+    has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value
+    is the sequence number of the lease's last renewal.
     """
 
     uuid: str

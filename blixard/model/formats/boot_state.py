@@ -30,7 +30,10 @@ class BootState(Value, frozen=True):
 
 
 def variables_in(data: bytes) -> bytes:
-    """Return the UEFI variables at the start of `data`, or b'' if they do not suit OVMF 4 MiB."""
+    """Return the UEFI variable store at the start of `data`.
+
+    Return b'' if the store is not compatible with OVMF's 4 MiB build.
+    """
     if len(data) < VARIABLES_BYTES or _FIRMWARE_VOLUME_HEADER.unpack_from(data) != (
         VARIABLES_BYTES,
         b"_FVH",

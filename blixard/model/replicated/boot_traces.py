@@ -31,8 +31,9 @@ class BootTrace(Value, frozen=True):
     def improves_on(self, recorded: BootTrace | None) -> bool:
         """Return whether this trace should replace the recorded trace.
 
-        A recording ends when the image has arrived, which on a fast link is early in the boot. A
-        much longer trace therefore replaces a short one. Similar traces cause no further writes.
+        A node stops recording once it has fetched the whole image. On a fast link that happens
+        early in the boot, and the trace is short. A much longer trace therefore replaces a short
+        one. A trace of similar length does not, which avoids a log entry for every boot.
         """
         return self.chunk_count >= (1 if recorded is None else 2 * recorded.chunk_count)
 

@@ -8,7 +8,8 @@ level once every node supports it. Each ``..._LEVEL`` constant is the first leve
 
 A run permit is the exclusive right of one node to run a VM (a fencing token). A CPU baseline is the
 CPU model and machine type that all nodes support; field names call it ``platform``. The age of the
-state is the elapsed time as measured on monotonic clocks, so a wrong wall clock cannot distort it.
+state is a counter of elapsed milliseconds in the replicated state, which the nodes advance from
+their monotonic clocks. A wrong wall clock cannot distort the age.
 """
 
 from __future__ import annotations
@@ -78,11 +79,11 @@ CALLER_ADDRESS_LEVEL = 11
 CLOCKS_LEVEL = 8
 """Feature level from which one member's wrong clock does not affect the others.
 
-Request results expire by the age of the state instead of by wall-clock time, and the state's clock
-can be corrected.
+The stored results of requests expire by monotonic time instead of by wall-clock time. Also, the
+state's own clock can be set back after a wrong clock has moved it into the future.
 """
 IMAGE_NAMES_LEVEL = 8
-"""Feature level from which an image's name cannot get other content while a VM refers to it."""
+"""Feature level from which an image name that a VM uses cannot be reassigned to other content."""
 SOURCE_LEVEL = 11
 """Feature level from which an image's record identifies its source file."""
 MENDING_LEVEL = 8
@@ -116,7 +117,8 @@ PLATFORM_LEVEL = 9
 TEAMS_LEVEL = 9
 """Feature level that adds delegated tokens and VM transfers between tenants.
 
-From this level on, the audit record of a changed token also names the token's tenants.
+A delegated token may also access the tokens and audit records of its tenants. From this level on,
+the audit record of a changed token also names the token's tenants.
 """
 AUTOSTART_LEVEL = 9
 """Feature level that adds the autostart settings of VMs."""
@@ -135,7 +137,8 @@ FORWARDS_LEVEL = 11
 WITNESSES_LEVEL = 12
 """Feature level from which image manifests may use BLAKE3.
 
-From this level on, an image's record also lists the nodes that have confirmed its manifest.
+A manifest lists the hashes of an image's chunks. From this level on, an image's record also lists
+the nodes that have confirmed that the manifest matches their copy of the image.
 """
 INTEGRITY_LEVEL = 13
 """Feature level from which the state records damaged disks, replicas and backups.
@@ -145,15 +148,22 @@ From this level on, the leader also enforces deadlines on operations.
 REASONS_LEVEL = 14
 """Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
 HA_LEVEL = 15
-"""Feature level that adds high availability: leases, armed VMs and automatic failover."""
+"""Feature level that adds high availability: node leases, self-fencing and automatic failover."""
 SESSIONS_LEVEL = 16
 """Feature level that adds the browser sessions and sign-in links of the web UI."""
 STREAMING_LEVEL = 17
-"""Feature level that adds image streaming: its two settings, its VM status and boot traces."""
+"""Feature level that adds image streaming: a VM boots while its node still fetches the image.
+
+The level adds the streaming settings of the cluster and of each VM, a flag in the VM's status, and
+boot traces, which record the order in which a booting guest reads its image.
+"""
 DATA_PATH_LEVEL = STREAMING_LEVEL
 """Feature level that adds live migration over native TLS, and records a migration's data path."""
 ONTO_REPLICA_LEVEL = STREAMING_LEVEL
-"""Feature level that adds migration onto a replica, after which the replication is reversed."""
+"""Feature level from which a migration can reuse the VM's disk replica on the target node.
+
+Only the changed blocks are sent. Afterwards, the disks on the source node serve as the replica.
+"""
 RATE_LIMITS_LEVEL = 18
 """Feature level that adds a VM's limits for disk I/O and network rate."""
 SNAPSHOT_MIGRATION_LEVEL = 18
@@ -184,8 +194,9 @@ class PutNode(Value, frozen=True, tag="put_node"):
 class CreateVm(Value, frozen=True, tag="create_vm"):
     """Creates a VM whose UUID, node, image and interface addresses are already chosen.
 
-    `volumes` are the volumes to create for its disks. `platform` is the cluster's first CPU
-    baseline, created for this VM; UNSET if a baseline exists or the VM needs none.
+    `volumes` are the volumes to create for its disks. If the VM needs a CPU baseline and the
+    cluster has none yet, the command also creates the baseline given in `platform`. Otherwise
+    `platform` is UNSET.
     """
 
     vm: VmRecord
@@ -200,14 +211,15 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     are the volumes to create for its disks. `cdrom_sha256` and `drivers_sha256` identify the images
     in `cdrom` and `drivers`. `new_name` renames the VM; `spec` still has the old name.
 
-    `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler leaves
-    the user-data in `spec`, and the proposing node encrypts it into `user_data`.
+    `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler builds
+    the command with the user-data as clear text in `spec`. Before proposing the command, the node
+    encrypts that text and moves it to `user_data`.
 
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
     needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
-    to use from the next start, or 0 for none. `home` is the new home node, or '' for none. `again`
-    marks a restart after a host reboot. No capacity limit prevents such a restart, because the VM
-    was already running before the reboot.
+    to use from the next start, or 0 for none. `home` is the node to which the VM returns after a
+    drain, or '' for none. `again` marks a restart after a host reboot. No capacity limit prevents
+    such a restart, because the VM was already running before the reboot.
     """
 
     uuid: str
@@ -261,8 +273,9 @@ class ReportVm(Value, frozen=True, tag="report_vm"):
 class PutImage(Value, frozen=True, tag="put_image"):
     """Records an image, or updates its metadata, replica nodes or tenant.
 
-    `owner` is the tenant that owned the image when the command was proposed. For a new image, it is
-    the tenant that will own the image.
+    `owner` is the tenant that the proposing node expects to own the image: the current owner, or
+    the future owner of a new image. The command is rejected if the image exists with another owner,
+    for example because another tenant has taken the name meanwhile.
     """
 
     image: ImageRecord
@@ -428,8 +441,9 @@ class CloneMade(Value, frozen=True, tag="clone_made"):
 class ImportVm(Value, frozen=True, tag="import_vm"):
     """Creates a VM together with its base image, both imported from an archive.
 
-    `volumes` are the volumes to create for its disks. `platform` is the cluster's first CPU
-    baseline, created for this VM; UNSET if a baseline exists or the VM needs none.
+    `volumes` are the volumes to create for its disks. If the VM needs a CPU baseline and the
+    cluster has none yet, the command also creates the baseline given in `platform`. Otherwise
+    `platform` is UNSET.
     """
 
     image: ImageRecord
@@ -465,7 +479,7 @@ class AdmitMember(Value, frozen=True, tag="admit_member"):
 class ChangeMember(Value, frozen=True, tag="change_member"):
     """Changes a member's role, address or paths. A field that is None or unset is left unchanged.
 
-    `paths` requires `RELAY_LEVEL`.
+    `paths` holds the member's peer ID and relays, and requires `RELAY_LEVEL`.
     """
 
     name: str
@@ -594,9 +608,9 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
 
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
-    send the guest. A command with `sends` invalidates earlier commands that are still in flight.
-    `data_path` is set only from DATA_PATH_LEVEL on, and `replica` from ONTO_REPLICA_LEVEL on. For
-    both, UNSET keeps the stored value.
+    send the guest. A command with `sends` increments the counter, so any earlier command that is
+    still in flight is rejected as stale. `data_path` is set only from DATA_PATH_LEVEL on, and
+    `replica` from ONTO_REPLICA_LEVEL on. For both, UNSET keeps the stored value.
     """
 
     id: str
@@ -620,8 +634,13 @@ class CancelOperation(Value, frozen=True, tag="cancel_operation"):
 class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
     """Lets a migrating VM resume on the target after the source host was fenced.
 
-    An operator has confirmed that the source host is off, either permanently or until it reboots.
-    From HA_LEVEL on, `expired_renewal` may replace that confirmation, as in `RecoverVm`.
+    The guest must not run on both hosts, so the command needs evidence that it has stopped on the
+    source. If `expired_renewal` is UNSET, an operator has confirmed that the source host is off.
+    The host may boot again later.
+
+    From HA_LEVEL on, the leader also proposes this command when the source node's lease has
+    expired, which means that the node is fenced. `expired_renewal` is then the sequence number of
+    the lease's last renewal. The command is rejected if the node has renewed its lease since.
     """
 
     id: str
@@ -676,11 +695,13 @@ class UncordonNode(Value, frozen=True, tag="uncordon_node"):
 
 
 class BeginPlan(Value, frozen=True, tag="begin_plan"):
-    """Starts a plan: a drain, return or rebalance of several VMs, which the leader drives.
+    """Starts a plan: an operation on several VMs, which the leader drives.
+
+    A plan drains a node, migrates VMs back to a node after a drain, or rebalances the cluster.
 
     A drain also cordons its node. The command is rejected if another plan is in progress.
-    `uncordon` uncordons the target node in the same command. With two commands, another caller
-    could migrate a VM to that node before the plan starts.
+    `uncordon` uncordons the target node in the same command. If the uncordon were a separate
+    command, another caller could migrate a VM to that node before the plan starts.
     """
 
     operation: OperationRecord
@@ -810,12 +831,14 @@ class Command(Value, frozen=True):
 
     `at_ms` is the proposer's clock (Unix ms), `proposer` is the node, and `principal` is the caller
     as returned by Principal.describe(). `request_id` is empty for the daemon's own commands;
-    otherwise `digest` binds the ID to one request. `method` (``Service/Method``) and `caller` (the
-    name that the client declared) are used only for the audit log.
+    otherwise `digest` is a hash of the request, which detects the reuse of the ID for another
+    request. `method` (``Service/Method``) and `caller` (the name that the client declared) are used
+    only for the audit log.
 
-    `age_ms` is the current age of the state, and `seen_age_ms` is the age of the state on which the
-    decision was based. `address` is the caller's IP address. These three fields stay UNSET at older
-    feature levels, because members that run an older version cannot decode them.
+    `age_ms` is the proposer's current value for the age of the state (a counter of elapsed
+    monotonic time). `seen_age_ms` is the value of that counter in the state that the proposer read
+    to make its decision. `address` is the caller's IP address. These three fields stay UNSET at
+    older feature levels, because members that run an older version cannot decode them.
 
     `memo` is data that is stored with the result, so that a retried request gets the same reply.
     """

@@ -1,4 +1,8 @@
-"""The record and command for restarting a crashed guest on its node."""
+"""The record and command for restarting a crashed guest on its node.
+
+A power request asks for a change of a VM's power state, such as a start or a stop. The
+`power_generation` is the sequence number of such a request.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,11 @@ from blixard.model.base import Value
 class CrashRecord(Value, frozen=True):
     """The newest crash of a VM whose `on_crash` is RESTART.
 
-    :param power_generation: the power request that crashed or, after the restart, the restart's
-        own request. Any newer power request replaces the restart.
+    :param power_generation: the power request that started the crashed guest. Once `restarted` is
+        true, the power request of the restart. A newer power request cancels a pending restart.
     :param at_ms: the time of the crash or, after the restart, the time of the restart.
-    :param streak: the crashes in a row, which determine the delay.
-    :param restarts: all restarts after a crash.
+    :param streak: the number of consecutive crashes, which determines the delay of the restart.
+    :param restarts: the total number of restarts after crashes.
     :param restarted: whether the restart has been requested.
     """
 

@@ -1,4 +1,7 @@
-"""The records and commands of leases and arming. `blixard.model.ha` explains the terms.
+"""The records and commands for node leases, and for arming VMs for automatic failover.
+
+Each node renews its lease through the Raft log. A VM is armed while its node has promised to fence
+the guest when the node's lease expires. Only an armed VM fails over automatically.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. The
 guard acts only on the guests that the node has put on the guard's list.
@@ -15,10 +18,12 @@ from blixard.model.ha import FencedBy, LeaseState
 class LeaseRecord(Value, frozen=True):
     """A node's lease, and the node's ability to fence itself.
 
-    :param renewal: counts the node's signs of life in the log. An expiry names the value on which
-        the leader decided, so any later sign of life invalidates that expiry.
-    :param renewed_at_ms: the node's own clock at its last renewal. The same clock dates the node's
-        replicas, so their lag at a failure does not depend on clock skew.
+    :param renewal: a counter that increases with each renewal, and with each `ArmVms` or
+        `ReleaseLease`. `ExpireLease` carries the value that the leader saw, and is refused if the
+        counter has increased since.
+    :param renewed_at_ms: the node's own clock at its last renewal. The replicas of the node's VMs
+        get their timestamps from the same clock, so clock skew does not distort the replication lag
+        that is computed when the node fails.
     :param guard: whether the node's guard service runs.
     :param watchdog_ms: the timeout of the host's watchdog; 0 if there is no watchdog.
     :param turn: counts the node's disarming commands. See `ArmVms`.
@@ -68,9 +73,11 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
 class ArmVms(Value, frozen=True, tag="arm_vms"):
     """Marks VMs as armed. Proposed by their node, after its guard has listed the guests.
 
-    `epochs` maps each VM's UUID to the epoch of its run permit. A VM that no longer belongs to the
-    node at that epoch is skipped. `turn` is `LeaseRecord.turn` at the time of the proposal. A
-    delayed command therefore cannot arm a VM that the node has since taken off the guard's list.
+    `epochs` maps each VM's UUID to the epoch of its run permit, which increases whenever the VM
+    changes nodes. A VM that no longer belongs to the node at that epoch is skipped. `turn` is
+    `LeaseRecord.turn` at the time of the proposal. The command is refused if that counter has
+    changed, so a delayed command cannot arm a VM that the node has since taken off the guard's
+    list.
 
     `shared` lists the guests that the guard will kill rather than freeze. A VM on a shared pool is
     armed only if it is in this list.
@@ -128,6 +135,6 @@ class ExpireLease(Value, frozen=True, tag="expire_lease"):
 
 
 class SetHaArmed(Value, frozen=True, tag="set_ha_armed"):
-    """Arms or disarms high availability in the whole cluster."""
+    """Turns automatic failover on or off in the whole cluster."""
 
     armed: bool

@@ -24,7 +24,10 @@ MEMBER_ID_MAX = 2**53 - 1
 
 
 class WitnessRecord(Value, frozen=True):
-    """The version of a witness, and the newest feature level that the witness supports."""
+    """The version of a witness, and the newest feature level that the witness supports.
+
+    A witness is a voter that runs no VMs and only breaks ties.
+    """
 
     version: str
     level: int
@@ -34,9 +37,10 @@ class MemberPaths(Value, frozen=True):
     """How a member can be reached apart from its address. Recorded from feature level 15.
 
     `peer_id` is the member's Ed25519 public key (hex). `relays` are the URLs of the relays that the
-    member's settings name. A member with a relay need not be behind NAT, so the member measures and
-    reports `tcp_unreachable`: the IDs of the members that this member can reach over QUIC but not
-    over TCP.
+    member's settings name.
+
+    Having a relay does not prove that a member is behind NAT, so the member tests its connections.
+    `tcp_unreachable` has the IDs of the members that it can reach over QUIC but not over TCP.
     """
 
     peer_id: str
@@ -70,7 +74,10 @@ class MemberRecord(Value, frozen=True):
 
     @property
     def is_full_voter(self) -> bool:
-        """Whether the member is a voter that holds the cluster's keys and can stay the leader."""
+        """Whether the member is a voter other than a witness.
+
+        Only such a voter holds the cluster's keys and can remain the leader.
+        """
         return self.role is MemberRole.VOTER and not self.is_witness
 
     paths: MemberPaths | UnsetType = UNSET

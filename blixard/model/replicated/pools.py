@@ -23,8 +23,8 @@ class DropPool(Value, frozen=True, tag="drop_pool"):
 class ReportPool(Value, frozen=True, tag="report_pool"):
     """Reports a pool's state on the proposing node.
 
-    `seen_tokens` identifies the token files of other nodes that this node has found in the pool;
-    see `PoolReport`.
+    Each node creates a marker file, called its token, in the pool. `seen_tokens` are the tokens of
+    other nodes that this node has found there, which prove that the file system is shared.
     """
 
     name: str
@@ -43,7 +43,8 @@ class DiskRef(Value, frozen=True):
 class BeginDiskMove(Value, frozen=True, tag="begin_disk_move"):
     """Begins to move a disk to `target`. Proposed by the disk's node.
 
-    `turn` is `DiskLocation.turn`. `vm` is the UUID of the VM that has the disk, or ''.
+    `turn` must equal the counter `DiskLocation.turn`, or the command is stale. `vm` is the UUID of
+    the VM that has the disk, or ''.
     """
 
     disk: DiskRef

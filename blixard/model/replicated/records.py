@@ -3,6 +3,10 @@
 A name such as PLATFORM_LEVEL is a feature level: a version of the state's rules, which the cluster
 activates once all nodes support it. The module `commands` defines the levels. A run permit is the
 exclusive right of one node to run a VM (a fencing token).
+
+A power request asks for a change of a VM's power state, such as a start or a stop. A VM is armed
+while its node has promised to fence the guest when the node's lease expires. Only an armed VM fails
+over automatically.
 """
 
 from __future__ import annotations
@@ -99,8 +103,9 @@ class VmRecord(Value, frozen=True):
 
     `revision` counts all changes by callers, `config_revision` counts changes to the domain
     definition, and `power_generation` counts power requests. A power request is carried out once: a
-    guest that later powers itself off stays off. A restart is two requests, off and then on. If the
-    node crashes between the two, it therefore does not repeat the restart.
+    guest that later powers itself off stays off. A restart is two requests, off and then on. The
+    node reports each of the two separately, so it does not repeat the restart if it crashes in
+    between.
 
     `action` says how a request to run is carried out, if it is not a plain start. Optional fields
     default to UNSET instead of None. UNSET fields are not encoded, so the state snapshot of an
@@ -110,8 +115,8 @@ class VmRecord(Value, frozen=True):
     if it equals `config_revision`.
 
     `revert` names the snapshot to restore if `action` is REVERT. It has no meaning once a newer
-    power request exists. Like a restart, a revert is two requests; the second begins once the
-    completed revert is recorded in the libvirt domain.
+    power request exists. Like a restart, a revert is two requests. The first puts a marker into the
+    libvirt domain's definition. The second performs the revert, which removes the marker.
 
     `cdrom_sha256` and `drivers_sha256` identify the images in the two CD-ROM drives. `detaching`
     names volumes that were removed from the spec but that the guest may still hold; no other VM can
@@ -142,8 +147,9 @@ class VmRecord(Value, frozen=True):
     INTEGRITY_LEVEL.
 
     `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
-    it is disarmed. `failover_ages_ms` are the ages of the state at its last automatic failovers.
-    `crash` is UNSET unless the guest has crashed while `restarts_after_crash` was true.
+    it is disarmed. `failover_ages_ms` are the times of the VM's latest automatic failovers, as
+    values of the monotonic counter `ClusterState.age_ms`. `crash` is UNSET unless the guest has
+    crashed while `restarts_after_crash` was true.
 
     `root_location` is where the root disk is, which differs from `spec.pool` until the disk has
     moved; UNSET for a disk that has always been in the data directory.
@@ -200,8 +206,8 @@ class VmRecord(Value, frozen=True):
     def restarts_after_crash(self) -> bool:
         """Whether the node restarts a guest whose process has died.
 
-        The guard (the self-fencing service) kills an armed guest on a shared pool when the lease
-        ends, so such a guest must restart if the node regains its lease before a failover.
+        When a node's lease ends, the node kills its armed guests whose disks are on a shared pool.
+        If the node regains its lease before those VMs fail over, it must restart the guests.
         """
         is_killed_by_guard = self.spec.ha is HaMode.RESTART and self.location.is_shared
         return is_killed_by_guard or self.spec.on_crash is OnCrash.RESTART
@@ -339,8 +345,9 @@ class ImageRecord(Value, frozen=True):
     encoding. `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is
     UNSET until a holder reports it, and never changes afterwards. `placing` is the requested
     placement; UNSET if there is none. `source` is UNSET if the image is the imported file itself
-    and no other hash is known. `witnesses` are the first nodes that confirmed `manifest` against
-    their own replica: see `blixard.state.images.witnesses`.
+    and no other hash is known. Despite its name, `witnesses` is unrelated to Raft. It lists the
+    first nodes that confirmed `manifest` against their own replica: see
+    `blixard.state.images.witnesses`.
     """
 
     name: str
@@ -480,8 +487,8 @@ class TokenRecord(Value, frozen=True):
 
     `expires_at_ms` is 0 if the token never expires. For a revoked token, from feature level 7 on,
     it is the time of revocation. `tenants` are the sorted tenants that the token may act for; UNSET
-    for all. `delegated` is True if the role also applies to those tenants' tokens and audit
-    records; otherwise UNSET.
+    for all. `delegated` is True if the token may also access those tenants' tokens and audit
+    records, as far as its role allows; otherwise UNSET.
 
     `session` is set for a browser session. Its `name` is the user's name and need not be unique,
     and its `secret_sha256` is empty until its sign-in link is redeemed.
@@ -518,8 +525,8 @@ class Outcome(Value, frozen=True):
 class ResultRecord(Value, frozen=True):
     """The stored outcome of a request ID, which makes a retry of the request idempotent.
 
-    `digest` is the request's digest. `age_ms` is the age of the state (elapsed monotonic time) when
-    the outcome was stored; UNSET in records from before age was tracked.
+    `digest` is the request's digest. `age_ms` is the value of the monotonic counter
+    `ClusterState.age_ms` when the outcome was stored; UNSET before CLOCKS_LEVEL.
     """
 
     request_id: str

@@ -16,11 +16,12 @@ DESCRIPTION_MAX = 1024  # bytes
 class SnapshotRecord(Value, frozen=True):
     """A VM snapshot in the replicated state. Times are Unix ms, and sizes are bytes.
 
-    `after` is the number of the VM's newest power request when the snapshot was requested. The node
-    takes the snapshot once that request is carried out or abandoned, and before any later request.
-    The snapshot therefore captures the VM as the caller expected it. `created_at_ms` is the request
-    time until the snapshot is ready, then the time at which the hypervisor took it. `boot_revision`
-    is the config revision from which the saved guest was started; 0 if the VM was stopped.
+    Requests to start or stop a VM are numbered. `after` is the number of the newest such request at
+    the time when the snapshot was requested. The node takes the snapshot once that request is
+    carried out or abandoned, and before any later request. The snapshot therefore captures the VM
+    in the power state that the caller expected. `created_at_ms` is the request time until the
+    snapshot is ready, then the time at which the hypervisor took it. `boot_revision` is the config
+    revision from which the saved guest was started; 0 if the VM was stopped.
 
     `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive; UNSET if the
     drive is empty. A revert that restores the guest's memory needs that image too. `drivers` is the

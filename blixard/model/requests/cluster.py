@@ -17,8 +17,8 @@ class GetClusterStatusRequest(Value, frozen=True):
 class GetClusterStatusReply(Value, frozen=True):
     """An overview of the cluster.
 
-    `old_disks` counts the disks that failovers left on former nodes. `split_brains` counts the VMs
-    that kept running on their former node after the failover.
+    `old_disks` counts the disks that VMs left on their former nodes when they failed over.
+    `split_brains` counts the VMs that kept running on their former node after the failover.
     """
 
     cluster_id: str = ""
@@ -63,9 +63,9 @@ class JoinClusterRequest(Value, frozen=True):
     HOST:PORT at which other members reach the host. `level` is the newest feature level that it
     supports, and `now_ms` is its clock (Unix time). `shows` is the fingerprint (SHA-256, hex) of
     the certificate that the host currently serves at `address`; empty if there is none. Members use
-    the fingerprint to check that they can reach the host. `witness` asks to join as a witness.
-    `relays` are the URLs of the host's relays. If `relay_connected` is true, the host need not be
-    reachable at `address`.
+    the fingerprint to check that they can reach the host. `witness` asks to join as a voter that
+    runs no VMs and only breaks ties. `relays` are the URLs of the host's relays. If
+    `relay_connected` is true, the host need not be reachable at `address`.
     """
 
     name: str = ""

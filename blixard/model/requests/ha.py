@@ -11,7 +11,7 @@ class GetHaStatusRequest(Value, frozen=True):
 
 
 class SetHaArmedRequest(Value, frozen=True):
-    """Arms or disarms high availability in the whole cluster. An empty request arms it."""
+    """Turns automatic failover on or off in the whole cluster. An empty request turns it on."""
 
     disarm: bool = False
     dry_run: bool = False
@@ -29,7 +29,10 @@ class HaStatusReply(Value, frozen=True):
 
 
 class PlanHaRequest(Value, frozen=True):
-    """Simulates the loss of the host of node `without`; if empty, of each host in turn."""
+    """Simulates the failure of the node named in `without`.
+
+    If `without` is empty, the failure of each node is simulated in turn.
+    """
 
     without: str = ""
 

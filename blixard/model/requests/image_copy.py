@@ -46,7 +46,7 @@ class DropVmImageCopyRequest(Value, frozen=True):
 
 
 class ListVmImageCopiesRequest(Value, frozen=True):
-    """`sha256` restricts the list to one image content."""
+    """`sha256` restricts the list to the replicas with that hash."""
 
     node: str = ""
     sha256: str = ""

@@ -110,8 +110,8 @@ class RenewMemberCertificateRequest(Value, frozen=True):
 class MemberCertificateReply(Value, frozen=True):
     """A member's certificate.
 
-    `renews_at_ms` is 0 if the certificate already lasts until the CA expires. Such a certificate is
-    not renewed automatically. `has_ca_key` is whether the member has the key to issue certificates.
+    `renews_at_ms` is 0 if the certificate is valid until the CA expires. Such a certificate is not
+    renewed automatically. `has_ca_key` is whether the member has the key to issue certificates.
     Voters have that key. `peer_id` is the Ed25519 public key (hex) that the certificate is bound
     to; empty if there is none yet.
     """
@@ -160,7 +160,7 @@ class LocateMemberReply(Value, frozen=True):
 
 
 class RenewLeaseRequest(Value, frozen=True):
-    """Asks a member to commit a renewal for the calling node. See the command `RenewLease`."""
+    """Asks a member to propose the command `RenewLease`, which renews the calling node's lease."""
 
     sent_at_ms: int = 0
     lease_ms: int = 0

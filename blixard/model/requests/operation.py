@@ -1,4 +1,8 @@
-"""Requests and replies of OperationService, and of the calls that start a migration."""
+"""Requests and replies of OperationService, and of the calls that start a migration.
+
+A migration's data takes one of two paths. Native TLS connects the two QEMU processes directly. The
+tunnel is a TLS connection between the two nodes.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +91,7 @@ class AdmitMigrationReply(Value, frozen=True):
 
 
 class ProbeMigrationRequest(Value, frozen=True):
-    """Asks a node to listen briefly on its ports for native TLS, for a probe by the caller."""
+    """Asks a node to open its native TLS ports briefly, so that the caller can test them."""
 
 
 class ProbeMigrationReply(Value, frozen=True):

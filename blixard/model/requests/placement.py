@@ -1,7 +1,7 @@
 """Requests and replies for placement rules, cordon, drain and rebalance.
 
-A VM's home node is the node on which it was explicitly placed. A return migrates VMs back to a node
-after a drain.
+A VM's home node is the node on which it was explicitly placed. ReturnVms migrates VMs back to a
+node after a drain.
 """
 
 from __future__ import annotations

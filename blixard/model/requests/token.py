@@ -9,8 +9,8 @@ from blixard.model.cluster import Role, Token
 class CreateTokenRequest(Value, frozen=True):
     """The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex).
 
-    `ttl_seconds` 0 means that the token does not expire. If the token has `tenants`, `delegated`
-    extends its role to those tenants' tokens and audit records.
+    `ttl_seconds` 0 means that the token does not expire. With `tenants` and `delegated`, the token
+    may also access those tenants' tokens and audit records, as far as its role allows.
 
     With a `certificate_request` (PKCS #10, PEM), the reply contains a certificate. The private key
     then serves as the secret, and `secret_sha256` is the hash of the public key (DER).
@@ -54,9 +54,9 @@ class WhoAmIReply(Value, frozen=True):
     """The caller's identity. `kind` is how the caller authenticated, such as ``token``.
 
     Empty `tenants` mean all tenants, and `expires_at_ms` is 0 if the access does not expire.
-    `permissions` are granted by the role and the tenants. `allowed` also considers policies: it has
-    the methods, as ``Service/Method``, that the caller may call if the request names no resource.
-    `node` answered the call.
+    `permissions` are granted by the role and the tenants. `allowed` lists the methods, as
+    ``Service/Method``, that both the role and the policies allow. Each method is checked for a
+    request that names no particular resource. `node` answered the call.
     """
 
     kind: str = ""

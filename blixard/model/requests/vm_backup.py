@@ -99,7 +99,10 @@ class DeleteVmBackupsRequest(Value, frozen=True):
 
 
 class DeleteVmBackupsReply(Value, frozen=True):
-    """`deleted` are the IDs that existed. `waiting_bytes` are freed once running backups finish."""
+    """`deleted` are the IDs that existed.
+
+    `waiting_bytes` is the space that can be freed only after the running backups have finished.
+    """
 
     deleted: tuple[str, ...] = ()
     freed_bytes: int = 0
@@ -110,15 +113,15 @@ class DeleteVmBackupsReply(Value, frozen=True):
 class RestoreVmRequest(Value, frozen=True):
     """Restores a VM from a backup.
 
-    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup. To
-    replace an existing VM without giving an ID, there must be a backup of the VM `name` that this
-    cluster took.
+    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup. With
+    `replace` and without an ID, only backups that this cluster took of the VM `name` are
+    considered.
 
-    By default a new VM is created, named `new_name` or as before. With `replace`, the stopped VM of
-    that name gets the backup's disks and definition instead. `keep_identity` gives a new VM the old
-    UUID (which is also its cloud-init instance ID), MACs, addresses and forwarded ports. `tenant`
-    is the owner of a new VM; empty uses the backup's tenant. `networks` has one network per
-    interface, or one for all interfaces.
+    By default a new VM is created. Its name is `new_name`, or the original name if `new_name` is
+    empty. With `replace`, the stopped VM of that name gets the backup's disks and definition
+    instead. `keep_identity` gives a new VM the old UUID (which is also its cloud-init instance ID),
+    MACs, addresses and forwarded ports. `tenant` is the owner of a new VM; empty uses the backup's
+    tenant. `networks` has one network per interface, or one for all interfaces.
 
     `host_is_off` applies with `replace`. It confirms that the host of the existing VM is off, and
     the VM is then restored on `node`. `from_node` names that host, and the restore is rejected if

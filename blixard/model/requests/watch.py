@@ -56,7 +56,7 @@ class ReplicationSummary(Value, frozen=True):
 
 
 class HaSummary(Value, frozen=True):
-    """`message` says why the VM is unprotected or waiting."""
+    """`message` says why the VM could not fail over, or what its failover is waiting for."""
 
     state: HaState = HaState.UNPROTECTED
     message: str = ""
@@ -112,8 +112,8 @@ class WatchReply(Value, frozen=True):
     `reset` begins a new listing: discard all resources before applying the message. `synced` means
     that the caller's resources are now complete as of the log index `index`. `cursor` is the
     position to resume from; '' if the stream cannot be resumed after this message. `vm_count`
-    includes the VMs that later messages will list. `changed` names what else may have changed, such
-    as ``tokens``.
+    includes the VMs that later messages will list. `changed` names the kinds of resource that Watch
+    does not stream and that may have changed, such as ``tokens``.
     """
 
     reset: bool = False

@@ -42,8 +42,8 @@ def access_of(
     """Return the role and tenants (empty: all) of a member of `groups`, or None for no access.
 
     A session has one role for all its tenants. The first matching grant determines the role, and
-    only grants of that role add tenants. Otherwise a viewer of all tenants who operates one tenant
-    would become an operator of all tenants.
+    only grants of that role add tenants. If grants of other roles added tenants too, a user who is
+    an operator of one tenant and a viewer of all tenants would become an operator of all tenants.
     """
     matching = [grant for grant in grants if grant.group in groups]
     if not matching:

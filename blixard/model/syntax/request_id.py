@@ -1,7 +1,8 @@
 """Generates and parses request IDs: version 7 UUIDs (RFC 9562, section 5.7), which carry a time.
 
 A mutating call is executed once per ID, which makes retries idempotent. A server keeps results only
-for a limited time, and uses the timestamp to reject an ID that is older.
+for a limited time, and uses the timestamp to reject an ID whose result may already have been
+discarded.
 """
 
 from __future__ import annotations

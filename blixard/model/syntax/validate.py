@@ -202,7 +202,7 @@ def mac(value: str, field: str = "mac") -> None:
 
 
 def nat_address(value: str, field: str = "address") -> None:
-    """Raise INVALID_ARGUMENT unless the value is an IPv4 address, as an interface requires."""
+    """Raise INVALID_ARGUMENT unless the value is an IPv4 address."""
     _check_pattern(_IPV4, field, value, "an IPv4 address such as 192.168.147.10")
 
 
@@ -230,7 +230,7 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
 
 
 def no_addresses_error(network: str, field: str) -> BlixardError:
-    """Return the error for an address on a network whose addresses the cluster does not assign."""
+    """Return the error for an address that was requested on a network without managed addresses."""
     return invalid(
         field,
         "the cluster assigns addresses only on network nat and on VXLAN networks with a subnet, "
@@ -248,7 +248,8 @@ def _check_networks(value: tuple[str, ...], field: str) -> None:
 def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
     """Check that a tenant name is a DNS label (RFC 1123).
 
-    The name of the shared tenant is accepted only if `shared` is true.
+    The reserved name ``shared``, for images that all tenants may use, is accepted only if `shared`
+    is true.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -327,7 +328,10 @@ def _check_groups(
 
 
 def mask(names: Iterable[str], field: str = "update_mask") -> None:
-    """Raise INVALID_ARGUMENT unless all names are fields of VmSpec other than `name`."""
+    """Check an update mask, which may list any field of VmSpec except `name`.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     for name in names:
         if name not in BY_NAME or name == "name":
             known = [row.name for row in FIELDS if row.name != "name"]
@@ -337,7 +341,7 @@ def mask(names: Iterable[str], field: str = "update_mask") -> None:
 
 
 def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
-    """Check the fields of `spec` that are named in `given` against the field table.
+    """Check the fields of `spec` that are named in `given` against their rules in `SPEC`.
 
     :raises BlixardError: INVALID_ARGUMENT for the first invalid field.
     """
@@ -348,7 +352,11 @@ def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
 
 
 def stored_vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
-    """Like `vm_spec`, for a spec from a backup, which may have the higher vCPU limit of 0.10.0."""
+    """Like `vm_spec`, but for a spec from a backup.
+
+    Blixard 0.10.0 allowed more vCPUs than this version does. Up to STORED_VCPUS_MAX vCPUs are
+    accepted here, so that the backups of such VMs can still be restored.
+    """
     counts = {"vcpus": spec.vcpus, "max_vcpus": spec.max_vcpus}
     vm_spec(spec, given - {name for name, n in counts.items() if 0 < n <= STORED_VCPUS_MAX})
 
