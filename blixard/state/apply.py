@@ -29,7 +29,10 @@ _NOT_A_MEMBER = Outcome(
     code=Code.UNAVAILABLE,
     message="this node is not a member of the cluster: send the request to another node",
 )
-"""The outcome for a removed node. It is not stored, so that another node can retry the request."""
+"""The outcome of a command from a node that was removed from the cluster.
+
+This outcome is not stored, so that another node can retry the request.
+"""
 
 
 _RESULT_EVICTED = Outcome(

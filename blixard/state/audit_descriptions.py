@@ -2,6 +2,9 @@
 
 A feature level is a version of the log's commands and rules. A level becomes active once every node
 supports it.
+
+A batch operation migrates several VMs: it drains a node, moves VMs back after a drain, or
+rebalances the cluster.
 """
 
 from __future__ import annotations
@@ -81,7 +84,10 @@ def _tenant_transfer_fields(
 
 
 def creation_fields(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
-    """Mark a creation, because the same method may also change or delete the resource."""
+    """Return a field that marks a creation.
+
+    The method's name is not enough, because one API method may create, change or delete a resource.
+    """
     return ("created",) if command.level >= c.TELLING_LEVEL else ()
 
 
@@ -133,7 +139,8 @@ def create_token_fields(
 ) -> tuple[str, ...]:
     """Return the token's name, role, tenants and lifetime.
 
-    The state eventually drops the token, and audit records identify callers by the token's name.
+    Other audit records identify a caller only by the token's name. These fields show what the token
+    allowed, even after the token has been removed from the state.
     """
     if command.level < c.FORGETTING_LEVEL:
         return ()
@@ -171,7 +178,10 @@ def create_session_fields(
 def session_fields(
     before: ClusterState, command: c.Command, body: RedeemSignInLink | EndSession
 ) -> tuple[str, ...]:
-    """Return the session's tenants, so that their delegated tokens may read the audit record."""
+    """Return the session's tenants.
+
+    The fields make the audit record visible to tokens that may read those tenants' audit records.
+    """
     session = before.tokens.get(body.id)
     return () if session is None else _token_tenant_fields(session)
 
@@ -264,7 +274,10 @@ def platform_fields(
 
 
 def operation_resource(before: ClusterState, body: Any) -> str:
-    """Return the resource name of an operation's VM, or '' for a step with no lasting effect."""
+    """Return the resource name of an operation's VM, or '' if the command is not audited.
+
+    A progress report is audited only if it gives the VM to the target or ends the operation.
+    """
     operation = before.operations.get(body.id)
     if isinstance(body, c.AdvanceOperation):
         lasting = ENDED | {OperationState.COMPLETING}

@@ -5,6 +5,8 @@ writers. The maps are unordered: code that lists records must sort them.
 
 A feature level is a version of the log's commands and rules. A level becomes active once every node
 supports it.
+
+A VM is armed while its node has promised to fence the guest when the node's lease expires.
 """
 
 from __future__ import annotations
@@ -51,18 +53,20 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """All tables of the replicated state.
 
     `clock_ms` is the time of the newest command. It goes backwards only if a command's time is
-    behind it by more than the allowed clock skew. Before CLOCKS_LEVEL it was the greatest time seen
-    and never went backwards.
+    earlier than `clock_ms` by more than the allowed clock skew. Before CLOCKS_LEVEL it was the
+    greatest time seen and never went backwards.
 
-    `age_ms` is the state's age since CLOCKS_LEVEL, measured on monotonic clocks. It never exceeds
-    the time that has really passed. Stored request results are evicted over time.
-    `forgotten_age_ms` is the value that `age_ms` had when the last evicted result was recorded.
+    `age_ms`, the age of the state, counts the milliseconds since the feature level CLOCKS_LEVEL was
+    activated. The nodes measure that time on their monotonic clocks. The age never exceeds the time
+    that has really passed. Stored request results are evicted over time. `forgotten_age_ms` is the
+    value that `age_ms` had when the last evicted result was recorded.
 
-    `evicted_ms` is an upper bound on the timestamps of all evicted results, or 0 if none was
-    evicted. It is UNSET if the log contains only commands of level 1.
+    `evicted_ms` is an upper bound on the timestamps of the results that were evicted before
+    CLOCKS_LEVEL, or 0 if there were none. It is UNSET if the log contains only commands of level 1.
 
-    :mod:`blixard.state.tables.vms` maintains `vm_writes`, which is not in snapshots, and these
-        indexes, which are rebuilt when a snapshot is loaded:
+    :mod:`blixard.state.tables.vms` maintains `vm_writes`, a history of the latest VM writes that
+    snapshots omit. That module also maintains these indexes, which are rebuilt when a snapshot is
+    loaded:
 
     - `vm_names`: the UUID of each VM by name.
     - `vms_by_node`: the UUIDs of each node's VMs.

@@ -1,8 +1,8 @@
 """Rules for moving a disk to another pool.
 
 A caller only changes the disk's requested pool. The disk's node then begins a move, copies the
-disk, and ends the move. Until the end is committed, the old file is the disk, and the guest never
-runs on the copy. A failover at any point therefore finds every write in the recorded pool.
+disk, and ends the move. Until the end is committed, the old file is authoritative, and the guest
+never runs on the copy. A failover at any point therefore finds every write in the recorded pool.
 """
 
 from __future__ import annotations
@@ -83,9 +83,10 @@ def end(state: ClusterState, command: c.Command, body: EndDiskMove) -> RuleResul
     if not body.moved:
         return _put(state, disk, replace(abandoned(old), error=body.error)), disk.name
     if vm is not None:
-        # The domain must be redefined with the disk's new path. The node must also arm the VM for
-        # automatic failover again, because fencing kills a guest on a shared pool but only freezes
-        # other guests.
+        # The domain must be redefined with the disk's new path. Automatic failover is also
+        # suspended until the node confirms again that it can fence the guest, because the fencing
+        # method depends on the pool: a guest on a shared pool is killed, and any other guest is
+        # only frozen.
         redefined = replace(
             vm,
             config_revision=vm.config_revision + 1,

@@ -85,7 +85,8 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
 def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
     """Return the UUIDs of the VMs on a failed node.
 
-    A failover ignores affinity to these VMs, which would otherwise tie a VM to the failed node.
+    An automatic failover ignores affinity to these VMs, which would otherwise tie a VM to the
+    failed node.
     """
     return state.vms_by_node.get(node, ())
 
@@ -128,7 +129,7 @@ def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
 
 
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether a guest is stopped although its last, completed power request was to run.
+    """Return whether a guest was started as requested, and has since stopped without a request.
 
     The result is False for a failed VM, because the usual cause of the failure is a lost disk,
     which the failover replaces.
@@ -150,8 +151,9 @@ def failover_sources(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
         shared.as_replicas(state, vm),
         key=lambda replica: (
             bool(unreachable_reason(state, replica.node)),
-            # Sort a node that lacks the VM's networks last instead of omitting the node. When a
-            # node is removed, any of its VMs that has no failover target is deleted.
+            # Sort a node that lacks the VM's networks last instead of omitting the node. Omitting
+            # it could leave the VM without a failover target, and such a VM is deleted when its own
+            # node is removed from the cluster.
             not has_networks_of(state, replica.node, vm),
             state.loads.get(replica.node, node_load.ZERO_LOAD).memory_mib
             / (state.nodes[replica.node].memory_mib or 1),
@@ -200,8 +202,8 @@ def record_after_failover(
     # A snapshot includes all of the VM's volumes, so it is unusable if any volume is left behind.
     keeps_snapshots = is_shared and spec.disks == vm.spec.disks
     return replace(
-        # Drop any replica on the old node. Only an earlier, unfinished failover leaves such a
-        # replica.
+        # Drop any replica on the old node. Such a replica exists only if the VM had failed over to
+        # that node earlier, and the node never finished promoting the replica.
         replace(vm, standbys=UNSET) if is_shared else replica_rules.without_replica(vm, vm.node),
         spec=spec if is_shared else replace(spec, pool=""),
         root_location=_location_after_failover(vm.location, is_shared=is_shared),
@@ -234,7 +236,7 @@ def record_after_failover(
 
 
 def _location_after_failover(old: DiskLocation, *, is_shared: bool) -> DiskLocation | UnsetType:
-    """Return a disk's new location. A replica is promoted within the data directory."""
+    """Return a disk's new location. A promoted replica is in the node's data directory."""
     if is_shared:
         return moves.abandoned(old)
     return UNSET if old == DiskLocation() else DiskLocation(turn=old.turn + 1)

@@ -23,6 +23,7 @@ class StateHistory:
     def state_at(self, index: int) -> ClusterState | None:
         """Return the state as of an applied log index, or None if that state is no longer kept.
 
-        The index need not belong to a command, because a consensus engine has entries of its own.
+        The index need not belong to a command, because the log also has no-op entries and
+        configuration changes.
         """
         return next((state for since, state in reversed(self._versions) if since <= index), None)

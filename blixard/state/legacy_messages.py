@@ -261,7 +261,8 @@ def stored_outcome(level: int, outcome: Outcome) -> Outcome:
 def _substitutions() -> tuple[tuple[re.Pattern[str], str], ...]:
     """Compile the table into regular expressions.
 
-    If both wordings begin or end with a value, that value is left out of the pattern.
+    If both wordings begin or end with a `{}` placeholder, that placeholder is left out of the
+    pattern.
     """
     substitutions = []
     for current, legacy in LEGACY_WORDING.items():

@@ -1,8 +1,13 @@
 """Stores request results for a time, to make requests idempotent, and advances the state's clock.
 
-From CLOCKS_LEVEL on, eviction does not depend on wall clocks. A clock that ran ahead would evict
-results that are still needed, and requests from all other nodes would then be refused. Eviction
-uses the state's age instead, which nodes measure on monotonic clocks.
+Each request ID contains a timestamp. A request is refused if it is so old that its result may have
+been evicted, because a retry could otherwise be applied twice.
+
+Below the feature level CLOCKS_LEVEL, results are evicted by wall-clock time. One node whose clock
+runs ahead can then evict all results, and make the requests of all other nodes look too old. From
+CLOCKS_LEVEL on, results are evicted by the age of the state instead. The age of the state is a
+counter of elapsed milliseconds in the replicated state, which the nodes advance from their
+monotonic clocks.
 
 A feature level is a version of the log's commands and rules. A level becomes active once every node
 supports it. The proposer is the node that submitted a command to the log.
@@ -25,7 +30,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_outcome
 
 EVICTIONS_FROM_LEVEL = 2
-"""The feature level from which the state records the time up to which results were evicted."""
+"""The first feature level that records `evicted_ms`, the time of the newest evicted result."""
 REFUSE_EVICTED_FROM_LEVEL = 3
 """The feature level from which a request is refused if its result may have been evicted."""
 FUTURE_SLACK_MS = CLOCKS_DIFFER_MS
@@ -93,7 +98,8 @@ def _uses_state_age(state: ClusterState, command: c.Command) -> bool:
     """Return whether the rules of CLOCKS_LEVEL apply.
 
     The rules also apply to commands that were proposed before the level was activated and are
-    applied after it. Under the older rules, one such command could still evict every result.
+    applied after it. If such a command used the older rules and came from a node whose clock runs
+    ahead, its timestamp would still evict every result.
     """
     return max(state.level, command.level) >= c.CLOCKS_LEVEL
 
@@ -101,8 +107,9 @@ def _uses_state_age(state: ClusterState, command: c.Command) -> bool:
 def _advance_by_age(state: ClusterState, command: c.Command) -> ClusterState:
     """Like `advance_clock`, from CLOCKS_LEVEL on.
 
-    The state's clock follows the proposers' clocks forwards. It goes backwards only if a proposer
-    is far behind, which means that the state had followed a wrong clock.
+    The state's clock normally advances to the command's time and does not go backwards. The
+    exception is a command whose time is more than FUTURE_SLACK_MS earlier. The state's clock is
+    then set back, on the assumption that a wrong clock had moved it into the future.
     """
     clock_ms = command.at_ms
     if clock_ms >= state.clock_ms - FUTURE_SLACK_MS:
@@ -144,13 +151,15 @@ def _eviction_horizon_ms(state: ClusterState, now_ms: int) -> int:
 def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
     """Return the earliest timestamp that is accepted in a request ID.
 
-    The result of a request with an earlier timestamp may have been evicted too early.
+    A request with an earlier timestamp may be a retry whose result was evicted by wall-clock time.
+    Accepting that request could apply it twice.
 
-    A request ID contains the time at which it was generated. That timestamp may be slightly later
-    than the time at which its result was recorded.
+    A request ID contains the time at which it was generated. Because of clock skew, that timestamp
+    may be up to FUTURE_SLACK_MS later than the recorded time of the request's result.
 
-    :param now_ms: the proposer's clock. No result has been evicted too early since the state began
-        to track its age.
+    :param now_ms: the proposer's clock. Subtracting `state.age_ms` gives the time at which eviction
+        by wall-clock time ended. From CLOCKS_LEVEL on, the returned timestamp is never later than
+        that time.
     """
     if state.evicted_ms is UNSET:
         from_ms = state.clock_ms - state.result_window_ms

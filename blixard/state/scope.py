@@ -143,7 +143,10 @@ class Scope:
     def _visible_operations(
         self, operations: HashTrieMap[str, OperationRecord]
     ) -> HashTrieMap[str, OperationRecord]:
-        """Return the tenants' operations, without batch operations, which name all tenants' VMs."""
+        """Return the tenants' migrations.
+
+        Operations on several VMs, such as a drain, are hidden because they name VMs of all tenants.
+        """
         own = {
             key: operation
             for key, operation in operations.items()

@@ -75,8 +75,8 @@ def known_tenants(state: ClusterState) -> set[str]:
 def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
     """Return a tenant's limits, from its own quota or the default quota.
 
-    Resources of the default tenant and shared images belong to the operators. The default quota
-    does not apply to them.
+    The default quota does not apply to the tenants ``default`` and ``shared``, whose resources
+    belong to the cluster's operators.
 
     :param level: the feature level of the command being checked.
     """

@@ -25,7 +25,10 @@ is gone.
 def create(
     state: ClusterState, command: c.Command, body: c.CreateToken
 ) -> tuple[ClusterState, str]:
-    """Add a token. IDs are random, so an existing ID belongs to another token."""
+    """Add a token.
+
+    An existing ID is refused. IDs are random, so a duplicate is a different token and not a retry.
+    """
     token = body.token
     if token.id in state.tokens:
         raise Refused(

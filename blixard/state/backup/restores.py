@@ -136,8 +136,8 @@ def fencing_audit_fields(before: ClusterState, body: c.ImportVm) -> tuple[str, .
 def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     """Return the cluster state with the restored VM's counters continuing from those of `old`.
 
-    The counters are the revisions, the power generation and the epoch of the run permit (the
-    fencing token that allows one node to run the VM).
+    The counters are the revisions, the number of power requests, and the epoch that increases
+    whenever the VM changes nodes.
 
     Replicas are not carried over. They may be based on another image, so they are created again.
     """

@@ -51,12 +51,16 @@ def arm(state: ClusterState, command: c.Command, body: ArmVms) -> RuleResult:
         if vm and is_current and vm.spec.ha is HaMode.RESTART and is_fencing_enough(vm, body):
             state = vm_table.put(state, replace(vm, armed_epoch=epoch))
     # The node's last renewal may be old. Counting this command as a renewal restarts the leader's
-    # wait, which gives the guard a complete lease duration to fence the newly armed guests.
+    # timer for the lease's expiry, which gives the guard a complete lease duration to fence the
+    # newly armed guests.
     return leases.put(state, leases.renewed(lease)), lease.node
 
 
 def is_fencing_enough(vm: VmRecord, body: ArmVms) -> bool:
-    """Return whether the guard's fencing suffices: a guest on a shared pool must be killed."""
+    """Return whether the guard will fence the guest in a way that is safe for its disks.
+
+    The guard must kill a guest on a shared pool. For any other guest, freezing is enough.
+    """
     return not vm.location.is_shared or vm.uuid in (body.shared or ())
 
 
@@ -87,7 +91,10 @@ def release(state: ClusterState, command: c.Command, body: ReleaseLease) -> Rule
 
 
 def set_armed(state: ClusterState, command: c.Command, body: SetHaArmed) -> RuleResult:
-    """Arm or disarm the cluster. Failovers stop immediately, and each node then disarms its VMs."""
+    """Turn automatic failover on or off for the whole cluster.
+
+    When it is turned off, failovers stop immediately, and each node then disarms its VMs.
+    """
     return replace(state, ha_disarmed=not body.armed), "ha"
 
 

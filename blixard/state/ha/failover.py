@@ -1,4 +1,8 @@
-"""The conditions under which an expired lease replaces an operator's confirmation of fencing."""
+"""The conditions for an automatic failover.
+
+In a manual failover, an operator confirms that the VM's host is off. An automatic failover relies
+on the expiry of the node's lease instead, which means that the node is fenced.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> Non
 
 
 def check_expired(state: ClusterState, node: str, renewal: int) -> None:
-    """Refuse a failover from a node whose lease has not expired at exactly this renewal."""
+    """Require that the node's lease has expired, and that `renewal` was its last renewal."""
     lease = state.leases.get(node)
     if lease is None or (lease.state, lease.renewal) != (LeaseState.EXPIRED, renewal):
         raise Refused(Code.CONFLICT, f"the lease of node {node} has not expired")

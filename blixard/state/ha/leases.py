@@ -99,8 +99,9 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
     lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
     shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
     if shortens and body.node in state.armed_by_node:
-        # Keep the longer times while VMs are armed. The node may never learn that this renewal
-        # succeeded, and would then let its guests run until the previous, longer lease ends.
+        # While VMs are armed, do not shorten the recorded lease duration or watchdog timeout. The
+        # node may never learn that this renewal succeeded, and would then let its guests run until
+        # the previous, longer lease ends.
         lease_ms = max(lease_ms, old.lease_ms)
         watchdog_ms = watchdog_ms and max(watchdog_ms, old.watchdog_ms)
     new = replace(

@@ -1,4 +1,4 @@
-"""What a VM needs for high availability: three voters, fencing, and a replica or a pool.
+"""What a VM needs for high availability: three voters, fencing, and a replica or a shared pool.
 
 A VM is armed while its node has promised to fence the guest when the node's lease expires.
 """
@@ -44,7 +44,7 @@ def fencing_blocker(state: ClusterState, node: str) -> str:
 
 
 def loss_ms(vm: VmRecord, replica: StandbyRecord, at_ms: int) -> int:
-    """Return how much of the guest's work up to `at_ms` a complete replica lacks.
+    """Return the milliseconds of guest writes that a complete replica lacks at the time `at_ms`.
 
     :param at_ms: a time on the clock of the VM's node.
     """

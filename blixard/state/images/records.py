@@ -1,6 +1,9 @@
 """Rules for adding and deleting image records, and for reports of damaged image replicas.
 
 The proposer is the node that submitted a command to the log.
+
+A record binds a name and version to an image file, the "content", which is identified by its
+SHA-256. Several records can name the same content.
 """
 
 from __future__ import annotations
@@ -49,8 +52,8 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
             _check_name_unused(state, image)
         created_at_ms = _creation_time_ms(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
-        # Ignore the witnesses (nodes that confirmed the manifest of chunk hashes) in the command,
-        # because a node cannot vouch for other nodes.
+        # `witnesses` lists the nodes that have verified the image's chunk hashes. Discard the list
+        # in the command, because the proposer cannot vouch for other nodes.
         image = replace(image, witnesses=UNSET)
     elif body.owner is not UNSET and body.owner != old.owner:
         raise Refused(
@@ -81,8 +84,8 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
 def _creation_time_ms(state: ClusterState, command: c.Command, name: str) -> int:
     """Return the creation time for a new image.
 
-    The image recorded last must be the newest of its name, even if a wrong clock dated an earlier
-    version in the future.
+    A new version must sort after all existing versions of the same name, even if a wrong clock gave
+    one of those versions a creation time in the future.
     """
     newest = state.newest_image(name) if command.level >= c.CLOCKS_LEVEL else None
     if newest is None or newest.created_at_ms <= state.clock_ms:
@@ -141,8 +144,9 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
 def _check_name_unused(state: ClusterState, image: ImageRecord) -> None:
     """Check that no VM uses the image's name for different content.
 
-    A VM can refer to a name that has no record. Older feature levels allowed deleting a name while
-    its content had another name, and removing a node deletes the images that only that node had.
+    A VM can still refer to an image name whose record is gone. That has two causes. Older feature
+    levels allowed deleting a record that was in use, if another record had the same content. Also,
+    removing a node deletes the records of the images that no other node stores.
     """
     for vm in state.vms.values():
         for name, sha256 in vm.images:

@@ -1,8 +1,9 @@
 """Rules for image replicas: where they should be, where they are, and when they may be dropped.
 
-A replica is a node's copy of an image's content, whichever names the content has. The last complete
-replica is never dropped while the content has a name. A node also keeps an image replica while a VM
-or a VM replica on that node needs the image.
+An image's content is its file, identified by the SHA-256. Several image records can name the same
+content. A replica is one node's copy of the content. The last complete replica is never dropped
+while any record names the content. A node also keeps an image replica while a VM or a VM replica on
+that node needs the image.
 """
 
 from __future__ import annotations

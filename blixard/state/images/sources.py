@@ -1,7 +1,7 @@
-"""Finds the nodes that have an image. The answer depends on the content, never on one name.
+"""Finds the nodes that have an image. The lookup is by the SHA-256 of its content, not by name.
 
-A node stores each content once. A name that is added later lists only the node that imported it, so
-the record of a single name can miss nodes that have the bytes.
+Several image records can name the same content, which a node stores only once. A new record lists
+only the node that imported it, so a single record can omit nodes that have the content.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Records the witnesses of an image: the nodes that confirmed its manifest (decision 66).
+"""Records the nodes that have confirmed an image's manifest (decision 66).
 
-A manifest lists the hashes of an image's chunks. A witness confirms that the manifest describes the
-file with the image's SHA-256.
+A manifest lists the hashes of an image's chunks. In this module, a "witness" is a node that has
+confirmed that the manifest describes the file with the image's SHA-256. The term is unrelated to
+Raft witnesses.
 
-A node keeps a manifest only if it has hashed the complete file itself, or if the manifest was
-already confirmed. If two nodes report the same manifest, the manifest is therefore correct even if
-one of the two lies.
+A node keeps a manifest only if it has hashed the complete file itself, or if enough other nodes
+have already confirmed the manifest. If two nodes report the same manifest, the manifest is
+therefore correct even if one of the two lies.
 """
 
 from __future__ import annotations

@@ -61,7 +61,8 @@ def is_on(vm: VmRecord, operations: Operations) -> bool:
         if not vm.settled or vm.report.state is _S.CREATING:
             return True
         migration = None if vm.moving is UNSET else operations.get(vm.moving)
-        # A migration with restart turns the guest off only for the transfer.
+        # A RESTART migration stops the guest only while its files are copied, so the guest still
+        # needs capacity.
         return migration is not None and migration.way is MigrationWay.RESTART
     return False
 

@@ -125,7 +125,7 @@ def _vm_without_step(state: ClusterState, node: str, plan: PlanRecord) -> str:
 def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the node's VMs that need a drain step, sorted by name.
 
-    The drain only waits for VMs that are already shutting down or being deleted.
+    VMs that are already shutting down or being deleted need no step. The drain just waits for them.
     """
     return [
         vm
@@ -216,8 +216,8 @@ def _apply_power_step(
 def remaining_vms(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
     """Return the VMs that keep a drain from completing.
 
-    These are the guests on the node, except those that the plan leaves there, and the VMs that were
-    already migrating to the node when the drain began.
+    These are the guests on the node, and the VMs that were already migrating to the node when the
+    drain began. Guests that the plan leaves on the node do not count.
     """
     steps = () if operation.plan is UNSET else operation.plan.steps
     stay = {step.vm for step in steps if step.way is PlannedWay.LEAVE}

@@ -6,6 +6,9 @@ that an operation left on a node must be removed before the VM may migrate there
 other way to change a VM's node is in `blixard.state.failover`.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+
+A batch operation migrates several VMs: it drains a node, moves VMs back after a drain, or
+rebalances the cluster.
 """
 
 from __future__ import annotations
@@ -50,8 +53,8 @@ _IN_FLIGHT_STATES = frozenset({_S.TRANSFERRING, _S.SWITCHING})
 `turn` is the counter that detects stale commands.
 
 The step to SWITCHING only reports that the guest is paused, and must not make another command
-stale. Otherwise the report that the guest has left could be refused, and the guest would stay
-paused for longer.
+stale. If that step increased `turn`, the source's report that the guest has left could be refused
+as stale, and the guest would stay paused for longer.
 """
 
 _SOURCE, _TARGET = "source", "target"
@@ -184,7 +187,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
         attempts = 0 if old.attempts is UNSET else old.attempts
-        # Falling back from a migration onto a replica to a full copy is not a failed attempt.
+        # A migration also starts over if it cannot reuse the replica on the target and must copy
+        # the complete disks. That fallback does not count as a failed attempt.
         if body.replica is UNSET or command.level < c.ONTO_REPLICA_LEVEL:
             new = replace(new, attempts=attempts + 1)
         new = replace(new, arrived=UNSET, sending=UNSET)
@@ -202,7 +206,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
 def _replica_plan(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlanRecord | UnsetType:
     """Return a migration's plan for using the replica on the target.
 
-    A new attempt discards the old plan, unless that plan was not to use the replica.
+    A decision against using the replica holds for all later attempts. Any other plan is discarded
+    when a new attempt begins.
     """
     if body.replica is not UNSET:
         return body.replica
@@ -292,8 +297,9 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     if body.expired_renewal is not UNSET:
         message = f"the lease of {operation.source} has expired"
     if operation.replica is not UNSET:
-        # Do not record the source's disks as a replica. Before its host failed, the source may have
-        # begun to merge newer writes into those disks.
+        # When a migration reuses the target's replica, the disks left on the source normally become
+        # the new replica. Do not record that replica here. Before its host failed, the source may
+        # have begun to merge newer writes into those disks.
         operation = replace(operation, replica=replace(operation.replica, reversed=None))
     if operation.way is MigrationWay.LIVE and has_stale_memory(state, operation):
         operation = replace(operation, way=MigrationWay.RESTART)
@@ -346,7 +352,7 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
 def fail_migration(state: ClusterState, operation: OperationRecord, reason: str) -> ClusterState:
     """Mark a migration as failed, and return the new cluster state.
 
-    The migration's source and target do not have to agree.
+    No confirmation from the migration's source or target is needed.
     """
     return _end_operation(
         state,

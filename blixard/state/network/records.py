@@ -21,7 +21,11 @@ _NAMES_SHOWN = 3
 
 
 def put(state: ClusterState, command: c.Command, body: PutNetwork) -> RuleResult:
-    """Create or change a network. A change to `NetworkSpec.wiring` assigns a new number."""
+    """Create or change a network.
+
+    The network's number determines its VNI and its device names on the hosts. The network gets a
+    new number if a field in `NetworkSpec.wiring` changes.
+    """
     spec, old = body.spec, state.networks.get(body.spec.name)
     if body.expect_revision != (0 if old is None else old.revision):
         raise Refused(Code.CONFLICT, f"network {spec.name} was changed concurrently")

@@ -113,7 +113,9 @@ def _check_network(state: ClusterState, name: str, field: str) -> None:
 def _check_mac(state: ClusterState, vm: VmRecord, mac: str, field: str) -> None:
     """Refuse a MAC address that would make the tap device of a filtered interface ambiguous.
 
-    libvirt gives a tap device the last five bytes of its guest's MAC address.
+    libvirt derives a tap device's MAC address from the last five bytes of the guest's MAC address.
+    Two guest addresses that differ only in the first byte would therefore give the same tap
+    address.
     """
     own = {nic.mac for nic in vm.spec.nics}
     for similar in {f"{first:02x}{mac[2:]}" for first in range(0, 256, 2)} - {mac}:

@@ -15,7 +15,10 @@ RuleResult = tuple[ClusterState, str]
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> RuleResult:
-    """Add an enrolment token. IDs are random, so an existing ID belongs to another token."""
+    """Add an enrolment token.
+
+    An existing ID is refused. IDs are random, so a duplicate is a different token and not a retry.
+    """
     enrolment = body.enrolment
     if enrolment.id in state.enrolments:
         raise Refused(
@@ -41,7 +44,11 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
 
 
 def _prune_expired(state: ClusterState, now_ms: int) -> ClusterState:
-    """Return the state without long-expired tokens. Uses the proposer's time, as for API tokens."""
+    """Return the state without long-expired tokens.
+
+    `now_ms` is the time on the proposing node. The state's clock is not used, because a node with a
+    wrong clock may have moved it into the future.
+    """
     enrolments = state.enrolments
     for enrolment in state.enrolments.values():
         if enrolment.expires_at_ms <= now_ms - ENDED_RETENTION_MS:

@@ -55,8 +55,8 @@ def describe_data_loss(
 ) -> str:
     """Return a description of the data that only this node has, or '' if there is none.
 
-    :param last_replica_reasons: replaces the result of `vms_with_last_replica_on`, if the caller
-        knows more than the state.
+    :param last_replica_reasons: the VMs whose last good disks may be on the node, each with the
+        reason. If None, `vms_with_last_replica_on` derives them from the state.
     """
     if last_replica_reasons is None:
         last_replica_reasons = (

@@ -1,7 +1,8 @@
 """Rules for the witness: a voter that runs no VMs and breaks the tie between the other voters.
 
-The number of other voters is checked only when the witness gets its vote. That number may change
-afterwards, because the number is temporarily odd while a host is replaced or the cluster grows.
+A witness needs an even number of other voters. That is checked only when the witness becomes a
+voter, because the number must be allowed to be odd later, while a host is replaced or the cluster
+grows.
 """
 
 from __future__ import annotations

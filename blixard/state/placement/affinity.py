@@ -3,6 +3,9 @@
 A placement group is a named set of VMs that must, or should, run together or apart.
 
 A VM's home is the node that the VM returns to after a drain.
+
+A batch operation migrates several VMs: it drains a node, moves VMs back after a drain, or
+rebalances the cluster.
 """
 
 from __future__ import annotations
@@ -50,7 +53,8 @@ def group_constraints(
 ) -> Iterator[GroupConstraint]:
     """Yield the groups that the VM lists in the placement field `rule`.
 
-    :param migrating_vms: UUIDs of VMs that will follow this VM. Their current nodes are ignored.
+    :param migrating_vms: UUIDs of VMs that will migrate after this VM. Their current nodes are
+        ignored.
     """
     for name in getattr(vm.spec.placement, rule):
         group = Group(rule, vm.owner, name)
@@ -86,8 +90,8 @@ def allowed_nodes(
     excluded: set[str] = set()
     for name in vm.spec.placement.apart:
         group = Group("apart", vm.owner, name)
-        # A node is excluded if another VM of the group is on it. Only the VM's own node needs a
-        # list of its members, because the group's entry for that node may be this VM itself.
+        # A node is excluded if another VM of the group is on it. The index also counts this VM, so
+        # on the VM's own node, check that the group has another member there.
         group_nodes = set(state.groups.get(group, _NO_MEMBERS))
         excluded |= {
             node

@@ -30,7 +30,7 @@ from blixard.state.scope import ScopedState
 RuleResult = tuple[ClusterState, str]
 
 _USAGE_TOTAL = re.compile(r"\b\d+ are (in use|taken)\b")
-"""The usage total in a capacity message. A stored result may have the legacy wording."""
+"""Matches the usage total in a capacity error. Older versions wrote "taken" for "in use"."""
 
 
 def node_capacity(state: ClusterState, node: str) -> NodeLoad:
@@ -200,8 +200,9 @@ def _shortages(
         own = node_load.loads_of_vm(old, state.operations).get(node, node_load.ZERO_LOAD)
     if node_load.is_on(vm, state.operations) if on is None else on:
         rules, load = state.placement_rules, state.loads.get(node, node_load.ZERO_LOAD)
-        # For a VM that returns to its home node, ignore the capacity that is reserved for other
-        # returning VMs, so that the capacity goes to the VM that arrives first.
+        # A node reserves capacity for the VMs that will migrate back to it after a drain. If this
+        # VM is one of them, ignore those reservations, so that the capacity goes to the VM that
+        # arrives first.
         if vm.home == node:
             load, own = _without_reservations(load), _without_reservations(own)
         limits, needs = guest_limits(rules, record), taken_of_host(vm)

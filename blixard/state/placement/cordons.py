@@ -28,7 +28,7 @@ _ON = frozenset({VmState.RUNNING, VmState.PAUSED})
 
 
 def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> RuleResult:
-    """Cordon a node. An explicit cordon stays in place even if a drain is cancelled."""
+    """Cordon a node. Unlike a cordon set by a drain, this cordon outlasts a cancelled drain."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
     old = state.cordons.get(body.node)

@@ -58,9 +58,10 @@ def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
 def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleResult:
     """Record a pool's state on the proposing node, and update the list of verified nodes.
 
-    Each node writes a token file into the pool. In a shared pool, the first node that reports a
-    token is verified at once, and so determines the pool's file system. Any other node is verified
-    when a verified node has found that node's token file.
+    Only verified nodes may use the pool. Each node writes a marker file, its token, into the pool.
+    In a shared pool, the first node that reports a token is verified at once, and so determines the
+    pool's file system. Any other node is verified when a verified node has found that node's token
+    file.
     """
     pool, node = state.pools.get(body.name), command.proposer
     if pool is None or pool.id != body.id or not pool.spec.includes(node):

@@ -58,7 +58,8 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
 def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
-    Those disks are a replica, or the old disk of a failover that has not promoted its replica yet.
+    Those disks are either a replica or an old disk. An old disk counts until the VM's new node has
+    promoted its own replica.
     """
     reasons = {
         vm.name: reason

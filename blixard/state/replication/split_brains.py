@@ -24,7 +24,7 @@ def report(
 ) -> tuple[ClusterState, str]:
     """Record a split brain in the old disk's record.
 
-    The record exists, because the check of the proposing node has already required it.
+    The record exists, because `old_disks.check_proposer` would otherwise have refused the command.
     """
     old = state.old_disks[body.id]
     if old.split_brain_at_ms is UNSET:
@@ -43,7 +43,7 @@ def audit_resource(before: ClusterState, body: ReportSplitBrain) -> str:
 def audit_fields(
     before: ClusterState, command: c.Command, body: ReportSplitBrain
 ) -> tuple[str, ...]:
-    """Return the audit fields: where the guest still ran, and since when it had no permit."""
+    """Return the audit fields: where the guest still ran, and when its VM failed over."""
     old = before.old_disks.get(body.id)
     if old is None:
         return (f"old_disk={body.id}",)

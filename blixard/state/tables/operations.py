@@ -67,7 +67,7 @@ def leftover_operation(state: ClusterState, vm: str, node: str) -> str:
 
 
 def _unrecorded_migrations(state: ClusterState) -> Iterator[str]:
-    """Yield the IDs of migrations whose result is not yet recorded in their batch operation."""
+    """Yield the IDs of migrations whose parent, such as a drain, has yet to record their result."""
     for operation in state.operations.values():
         if operation.plan is not UNSET and not operation.ended:
             for step in operation.plan.steps:

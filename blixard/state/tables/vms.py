@@ -60,7 +60,10 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
 def _armed_index(
     state: ClusterState, old: VmRecord | None, new: VmRecord | None
 ) -> vms_by_node.VmsByNode:
-    """Return the index of armed VMs after a VM's record changes from `old` to `new`."""
+    """Return the index of armed VMs after a VM's record changes from `old` to `new`.
+
+    A VM is armed while its node has promised to fence the guest when the node's lease expires.
+    """
     index = state.armed_by_node
     if old is not None and old.is_armed:
         index = vms_by_node.without_vm(index, old)

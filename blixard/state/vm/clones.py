@@ -1,10 +1,9 @@
-"""Rules for clones: which VMs can be cloned, and the limits on the source during the copy.
+"""Rules for clones: which VMs can be cloned, and restrictions on the source during the copy.
 
-The limits are enforced here, not by the node that copies, so that they survive a crash during the
-copy. The source must stay on its node and keep its disks and snapshots. There are two kinds of
-clone. A plain clone copies the root disk's file, so its source must also stay off. A clone whose
-record has `cloning` set can include volumes or start from a snapshot, and its source's guest may
-run.
+The state machine enforces these restrictions, so that they still hold if the copying node crashes.
+The source must stay on its node and keep its disks and snapshots. There are two kinds of clone. A
+plain clone copies the root disk's file, so its source must also stay off. A clone whose record has
+`cloning` set can include volumes or start from a snapshot, and its source's guest may run.
 """
 
 from __future__ import annotations
@@ -208,7 +207,7 @@ def check_not_being_copied(state: ClusterState, vm: VmRecord) -> None:
 def finish_clone(
     state: ClusterState, command: c.Command, body: c.CloneMade
 ) -> tuple[ClusterState, str]:
-    """Record that a clone has its disks, which lifts the limits on its source."""
+    """Record that a clone has its disks, which lifts the restrictions on its source."""
     vm = permits.require_vm(state, body.uuid)
     state = release_cloned_volumes(state, vm, deleting=False)
     return vm_table.put(state, replace(vm, clone_of=UNSET, cloning=UNSET)), vm.uuid

@@ -1,8 +1,9 @@
 """Rules for restarting a crashed guest on its node.
 
 A crash is a report that a running guest has failed: QEMU has died, or the guest has panicked. A
-guest that shuts itself down is reported as stopped, and stays off. The restart is an ordinary power
-request, so the VM's worker carries it out once, with all checks of a start.
+guest that shuts itself down is reported as stopped, and stays off. The restart is recorded as an
+ordinary start request, so the VM's node carries it out once, with the same checks as for any other
+start.
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ def describe(state: ClusterState, vm: VmRecord) -> str:
 def restart(
     state: ClusterState, command: c.Command, body: RestartCrashedVm
 ) -> tuple[ClusterState, str]:
-    """Request the start of a crashed VM, unless a newer request has replaced the restart."""
+    """Request the start of a crashed VM, unless it was told to start or stop since the crash."""
     vm = permits.require_vm(state, body.uuid)
     crash = pending_crash(vm)
     if crash is None or crash.power_generation != body.power_generation:

@@ -139,8 +139,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if body.disk_bytes or changed.config_revision != vm.config_revision:
         permits.check_idle(state, vm)  # A migration's target was prepared for the old spec.
     if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
-        # The node may be starting the guest with the old spec and not have reported it yet. Assume
-        # the old size until the next report.
+        # The node may be starting the guest with the old spec and not have reported it yet. Until
+        # the next report, count the old vCPUs and memory as in use.
         old_size = taken(vm)
         if old_size != taken(changed):
             presumed = replace(vm.report, vcpus=old_size.vcpus, memory_mib=old_size.memory_mib)

@@ -28,8 +28,9 @@ RuleResult = tuple[ClusterState, str]
 REVERT_GENERATIONS = 2
 """A revert advances the VM's counter of power requests (its power generation) by two.
 
-The first generation marks the domain, and the second performs the revert. After a crash, the node
-can then tell whether the revert has happened.
+For the first generation, the node puts a marker into the libvirt domain's definition. For the
+second, the node performs the revert, which replaces the definition and so removes the marker. After
+a crash, the marker tells the node whether the revert has happened.
 """
 
 

@@ -1,4 +1,7 @@
-"""Explains why work on a VM's disks has to wait while the VM streams its image."""
+"""Explains why work on a VM's disks has to wait while the VM streams its image.
+
+A VM streams its image if the guest runs while its node is still fetching the image.
+"""
 
 from __future__ import annotations
 

@@ -106,7 +106,8 @@ def attach_volumes(
 ) -> tuple[ClusterState, VmRecord]:
     """Create, grow and attach the volumes of a new or changed VM. Return the state and the VM.
 
-    Any change that the proposer did not see is a conflict, and the proposer decides again.
+    If a volume has changed since the proposer read the state, the command is refused with CONFLICT,
+    and the proposer plans the request again.
     """
     if new.cdrom_sha256 is not UNSET and state.image_by_content(new.cdrom_sha256) is None:
         raise Refused(
