@@ -71,7 +71,7 @@ class BatchCache:
         self.end = batch.last
 
     async def batch_after(self, index: int) -> Batch:
-        """Return the batch that contains the entry after ``index``, which must be below `end`.
+        """Return the batch that contains entry ``index + 1``. ``index`` must be below `end`.
 
         The batch may also contain entries that the agent already has. Sending such a batch puts a
         lagging agent on the same batch boundary as the other agents, so that all share later

@@ -178,4 +178,4 @@ class UpdatePublisher:
 
 
 def _ignore_error(error: BaseException) -> None:
-    """Ignore a snapshot task's error, which `UpdatePublisher._transfer_snapshot` raises itself."""
+    """Ignore a snapshot task's error here, because `_transfer_snapshot` raises the same error."""

@@ -35,7 +35,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     :param disable_conf_change_validation: append configuration changes without checking them
         against the applied state, for callers that validate changes themselves. Must be the same on
         every node. At startup, a node with validation enabled treats a change as committed if its
-        log contains a later change. That assumption holds only if the leader validated the changes.
+        log contains a later change. That assumption holds only if the leader also has validation
+        enabled, and so never appends a change before it has applied the previous change.
     """
 
     id: int

@@ -117,8 +117,10 @@ def _accept_higher_term(raft: Raft, message: Message) -> bool:
 def _reject_stale(raft: Raft, message: Message) -> None:
     config = raft.config
     if message.kind in (_Kind.HEARTBEAT, _Kind.APP) and (config.check_quorum or config.pre_vote):
-        # A node that returns from a partition with a higher term can neither win an election nor
-        # follow the leader. Responding with the higher term forces that leader into a new election.
+        # This node's term is higher than the leader's, for example after a partition. This node
+        # therefore cannot follow the leader, and cannot win an election while the other nodes hear
+        # from that leader. Responding with the higher term makes the leader step down, which forces
+        # a new election.
         raft.respond(_Kind.APP_RESP, message.sender)
     elif message.kind is _PRE_VOTE:
         raft.respond(_PRE_VOTE_RESP, message.sender, reject=True)

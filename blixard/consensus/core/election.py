@@ -15,8 +15,8 @@ _VOTE, _VOTE_RESP = MessageKind.VOTE, MessageKind.VOTE_RESP
 _PRE_VOTE, _PRE_VOTE_RESP = MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESP
 
 # The context of a VOTE during a leadership transfer. Voters normally ignore a VOTE if they have
-# heard from the leader recently. They answer this VOTE, because the leader itself requested the
-# election.
+# heard from the leader recently. They do answer a VOTE with this context, because the leader itself
+# requested the election.
 TRANSFER_CONTEXT = b"handed over"
 
 
@@ -80,10 +80,10 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
 def _learn_commit(raft: Raft, message: Message) -> None:
     """Adopt the commit index from a vote rejection if the local log has that entry.
 
-    Without this step a cluster can deadlock. A leader steps down once it has applied its own
-    removal. If that former leader has entries that no other node has, it rejects all candidates
-    because their logs are behind. The candidates still need its vote until they learn that the
-    removal is committed.
+    Without this step, a cluster could deadlock as follows. A leader steps down once it has applied
+    its own removal. If that former leader has entries that no other node has, it rejects all
+    candidates because their logs are behind. The candidates still need its vote until they learn
+    that the removal is committed.
     """
     log = raft.log
     if log.matches(message.reject_commit, message.reject_commit_term):

@@ -169,9 +169,9 @@ class ConfChangeSingle(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ConfChangeTransition(IntEnum):
     """Whether a change passes through a joint configuration."""
 
-    AUTO = 0  # joint only if more than one voter may change; the leader then leaves automatically
+    AUTO = 0  # like JOINT_IMPLICIT if there are several changes; otherwise not joint
     JOINT_IMPLICIT = 1  # always joint; the leader leaves the joint configuration automatically
-    JOINT_EXPLICIT = 2  # always joint; the caller leaves by proposing ``ConfChange()``
+    JOINT_EXPLICIT = 2  # always joint; the caller ends that phase by proposing ``ConfChange()``
 
 
 class ConfChange(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -115,9 +115,9 @@ class RawNode:
 
         An inadmissible change is replaced by an empty NORMAL entry at the returned index. No change
         is admissible until all earlier changes and all entries of earlier terms are applied. In a
-        joint configuration, the only admissible change is to leave that configuration. At other
-        times, such a change is inadmissible. A change of the ``kind`` CONF_CHANGE must affect
-        exactly one node.
+        joint configuration, the only admissible change is to leave that configuration. Outside a
+        joint configuration, a request to leave one is inadmissible. A change of the ``kind``
+        CONF_CHANGE must affect exactly one node.
         """
         data = encode_conf_change(change)
         if self._raft.role is _LEADER:
@@ -340,8 +340,8 @@ class RawNode:
     def ticks_since_leader_contact(self) -> int:
         """Ticks since the last message from the leader. Meaningful only on a non-leader.
 
-        `leader` does not reveal a lost leader on a node that cannot campaign. Such a node keeps its
-        last known leader, no matter how long that leader is silent.
+        A node that cannot campaign, such as a learner, keeps its last known `leader` no matter how
+        long that leader is silent. On such a node, only this counter shows that the leader is lost.
         """
         return self._raft.election_elapsed
 

@@ -71,7 +71,7 @@ def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
 
 
 def broadcast_heartbeat(raft: Raft) -> None:
-    """Send each node a heartbeat, including the latest read round if one is in progress."""
+    """Send each node a heartbeat, with the number of the latest pending ReadIndex round, if any."""
     context = raft.reads.heartbeat_context
     committed = raft.log.committed
     for node, progress in raft.tracker.others:

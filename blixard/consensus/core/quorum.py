@@ -34,7 +34,8 @@ def joint_index(incoming: Sequence[int], outgoing: Sequence[int]) -> int:
 def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
     """Return the result of a vote among ``voters``. Voters not in ``votes`` have not responded.
 
-    If ``voters`` is empty, the result is WON. `majority_index` treats an empty set in the same way.
+    If ``voters`` is empty, the result is WON. As in `majority_index`, an empty half of a joint
+    quorum must not hold back the other half.
     """
     granted = refused = 0
     for voter in voters:

@@ -45,7 +45,7 @@ def _start_read(raft: Raft, requester: int, context: bytes) -> None:
 
 
 def handle_ack(raft: Raft, message: Message) -> None:
-    """Handle a heartbeat response that acknowledges a read round."""
+    """Handle a heartbeat response that confirms this node's leadership for pending reads."""
     _record_ack(raft, message.sender, int.from_bytes(message.context, "big"))
 
 

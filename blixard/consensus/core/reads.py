@@ -23,11 +23,12 @@ class PendingRead(NamedTuple):
 class ReadQueue:
     """The leader's unconfirmed reads, in order of arrival.
 
-    Each read starts a numbered round, and each heartbeat carries the latest number. A heartbeat is
-    sent after all reads up to its round have arrived. A response proves that the node still
-    accepted this leader at that later time. One response therefore counts for all those reads.
-    Numbering restarts each time the node becomes leader. That is safe because responses to older
-    heartbeats carry an earlier term and are ignored.
+    Each read starts a numbered round, and each heartbeat carries the latest number. The heartbeat
+    with number N is therefore sent after the reads of rounds 1 to N have arrived. A response to
+    that heartbeat proves that the responding node still accepted this leader after those reads
+    arrived, so one response counts for all of them. Numbering restarts each time the node becomes
+    leader. That is safe because responses to older heartbeats carry an earlier term and are
+    ignored.
     """
 
     __slots__ = ("_acked_rounds", "_pending", "deferred", "round")

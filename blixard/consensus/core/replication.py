@@ -55,7 +55,8 @@ def record_ack(raft: Raft, node: int, progress: Progress, index: int) -> None:
     elif state is _PROBE:
         progress.become_replicate()
     elif progress.match + 1 >= raft.log.first_index():
-        # Whichever snapshot the node received, it can now catch up from the log.
+        # The node can now catch up from the log, even if it installed a different snapshot than the
+        # leader last sent.
         progress.become_probe()
         progress.become_replicate()
     # Acknowledgements of committed entries cannot advance the commit index.

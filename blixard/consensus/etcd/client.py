@@ -55,7 +55,8 @@ class EtcdClient:
     def outage_error(self) -> BlixardError:
         """Return an error that describes the outage.
 
-        The error invites a retry, so use it only for a command that is definitely not in the log.
+        The error tells the caller that a retry is safe, so use it only for a command that is
+        definitely not in the log.
         """
         return BlixardError(Code.UNAVAILABLE, self.outage, retry_after=1.0)
 

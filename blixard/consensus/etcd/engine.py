@@ -69,7 +69,7 @@ class EtcdEngine:
         :param bootstrap_identity: generates this node's identity when it starts a new log.
             Blocking. Raises a BlixardError if the node must not start a new log.
         :param configuration: given this node's ID, returns the cluster's members according to the
-            applied state. Only its voters can become the leader.
+            applied state. Only the voters among those members can become the leader.
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             applies and acknowledges nothing more.

@@ -1,4 +1,8 @@
-"""Watches the log in etcd and applies its entries to the state machine."""
+"""Watches the log in etcd and applies its entries to the state machine.
+
+Every node runs a `Follower`, including the node that writes the log. The name does not refer to the
+Raft role.
+"""
 
 from __future__ import annotations
 

@@ -4,7 +4,8 @@
   one node that writes to the log.
 - `blixard.consensus.etcd.sender` appends this node's proposals, or offers them to the appender.
 - `blixard.consensus.etcd.follower` applies the log and passes results to the proposers. The
-  appender also gets the results of its own commands from the follower.
+  `follower` task runs on every node. Even the appender gets the results of its own commands from
+  that task.
 
 Snapshots are taken in separate tasks.
 """

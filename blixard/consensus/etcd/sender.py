@@ -55,7 +55,8 @@ class Sender:
         if term is None or term.ended:
             return own_batch is not None and await self._offer(own_batch)
         if term.head is None:
-            # One read of the head is enough, because no other node can append during this term.
+            # Read the log's last index only once, because no other node can append while this node
+            # is the appender.
             term.head = self._parse_head(await self._client.get(self._layout.head))
         return await self._append(term, term.head, own_batch)
 
@@ -156,8 +157,8 @@ class Sender:
     ) -> m.TxnResult | None:
         """Run a transaction and return its result.
 
-        Returns None if etcd rejected the transaction and the fate of `own_batch` is known. The
-        outbox has then been updated.
+        Returns None if etcd rejected the transaction and it is known whether `own_batch` was
+        stored. That outcome has then been recorded in the outbox.
         """
         try:
             return await self._client.commit(conditions, then, else_)

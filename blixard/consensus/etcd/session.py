@@ -36,7 +36,7 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class AppenderTerm:
-    """The state of this node's term as the appender, which began at revision `elected`.
+    """The state that this node keeps while it is the appender, since the revision `elected`.
 
     `head` is the index of the last entry and the revision of its append, or None until it is read.
     `offers` maps other nodes' offer keys to the mod revision and the batch of each. `ended` is

@@ -33,7 +33,8 @@ class CommitDelay:
     def mark_awaited(self, index: int) -> None:
         """Record that a caller on another node is waiting for the entry at ``index``.
 
-        Each member then gets commit index updates at once, until it knows of that entry's commit.
+        Updates to a member are then sent without delay, until the member has been sent a commit
+        index of at least ``index``.
         """
         self._awaited_index = max(self._awaited_index, index)
 

@@ -263,7 +263,7 @@ class Driver:
                 self._is_idle = False
 
     def _send_requests(self) -> None:
-        """Start a read round and, if another member is the leader, forward queued proposals."""
+        """Request a read index and, if another member is the leader, forward queued proposals."""
         core = self._core
         self._reads.start_round(core.read_index)
         if self._proposals.has_queued and core.role is not _LEADER and core.leader != NO_NODE:

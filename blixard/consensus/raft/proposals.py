@@ -59,8 +59,9 @@ class Proposals:
         # By term, then index.
         self._appended: dict[int, dict[int, Proposal]] = {}
         self._applied = self._term = 0
-        # The results of the entries that are applied while a forwarded batch is unanswered. The
-        # leader's reply with the batch's position may arrive after the entries have been applied.
+        # While a forwarded batch is unanswered, keep the results of all applied entries. The
+        # leader's reply says which entries hold the batch, and may arrive after those entries have
+        # been applied.
         self._forwards_in_flight = 0
         self._results: dict[int, tuple[int, object]] = {}
 
@@ -233,7 +234,7 @@ class Proposals:
                 )
 
     def fail_withdrawn(self, after: int, error: BlixardError) -> None:
-        """Fail the proposals above index ``after``, whose entries the leader has withdrawn."""
+        """Fail the proposals above index ``after``, whose entries the leader failed to store."""
         for by_index in self._appended.values():
             for index in [entry_index for entry_index in by_index if entry_index > after]:
                 by_index.pop(index).fail(copy_error(error))

@@ -63,9 +63,10 @@ class PendingReads:
         Does nothing unless the round began earlier than the time ``before``.
         """
         if self._in_flight and self._started_at < before:
-            # Remember this round's reads, so that a late response still confirms them. Otherwise no
-            # read would complete while every response is late. A late response does not confirm the
-            # reads that arrived after this round began.
+            # Remember this round's reads, so that a late response still confirms them. If late
+            # responses were ignored, no read would complete while the round trip is longer than the
+            # retry interval. A late response does not confirm the reads that arrived after this
+            # round began.
             self._retried = {
                 context: waiting
                 for context, waiting in self._retried.items()

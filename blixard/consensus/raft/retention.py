@@ -11,7 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 HELD_COMPACTIONS_MAX = 32
-"""Number of compactions that one node may hold back. Bounds the disk space used by the log."""
+"""Number of compactions for which the log keeps the entries that a lagging node needs.
+
+The limit bounds the disk space used by the log.
+"""
 
 
 @dataclass

@@ -9,8 +9,9 @@ preallocate space by writing zeros after the last record, which later writes ove
 halves the median fdatasync time for 64 records (from 226 to 128 µs). The length of the last file
 thus does not indicate the end of the log: the log ends after the last valid record.
 
-The caller can supply an opening record: the first record of each new segment, which is published
-atomically with the segment. If that record summarizes the earlier segments, they can be deleted.
+The caller can supply an opening record: the first record of each new segment, which is written
+before the segment's file is renamed into place. If that record summarizes the earlier segments,
+those segments can be deleted.
 
 All methods block on disk I/O and must be called from one thread at a time.
 """
@@ -187,7 +188,7 @@ class Log:
         except OSError as error:
             if is_disk_full(error):
                 self._roll_back(tail)
-                if zeros:  # the records may fit without preallocation, which is now off
+                if zeros:  # retry without preallocation, because the records alone may fit
                     return self.write(payloads, sync=sync)
             raise self._translate_error(error) from error
         written = WriteLocation(tail, tail.size)

@@ -11,18 +11,18 @@ Record, 32 bytes plus the payload::
 ``synced`` is the index up to which the log was known to be durable when the record was written.
 This field distinguishes a torn write from corruption. The records of one write can reach the disk
 in any order, so a valid record after an invalid record does not prove corruption. The proof is a
-"witness": a later record whose ``synced`` value shows that the invalid record had already been
-durable. The last write before a shutdown has no witness, so corruption in that write is treated as
-a torn write.
+later record whose ``synced`` value shows that the invalid record had already been durable. No
+record follows the last write before a shutdown, so corruption in that write is treated as a torn
+write.
 
 ``index`` numbers the records consecutively and never decreases. A record's payload may logically
 undo earlier records (see `blixard.consensus.storage.raft.record`), but record indexes are never
-reused, so a witness stays valid.
+reused, so a ``synced`` value stays true.
 
-Both record checksums are seeded with the segment's random salt, so neither a crafted payload nor
-a stale disk block can pass as a record. The head of a record (length, payload CRC, index and
-``synced``) has its own checksum. The search for a witness therefore does not have to verify any
-payloads.
+Both record checksums are seeded with the segment's random salt, so neither a crafted payload nor a
+stale disk block can pass as a record. The head of a record (length, payload CRC, index and
+``synced``) has its own checksum. The search for later records after an invalid record therefore
+does not have to verify any payloads.
 
 The checksum is zlib's CRC-32. Like CRC-32C it detects every burst error of up to 32 bits, and the
 standard library implements it in C. CRC-32C would add a dependency without being stronger.
@@ -173,7 +173,8 @@ def decode_record(data: bytes, offset: int, salt: int) -> Record | str:
 def _find_witness(data: bytes, start: int, salt: int, index: int) -> int | None:
     """Find a record that was written after the record ``index`` had been synced.
 
-    Returns the offset of that witness, or None if there is no witness.
+    Such a record proves that damage to the record ``index`` is corruption and not a torn write.
+    Returns the offset of the record found, or None.
     """
     while (start := data.find(MARKER, start)) != -1:
         head = _decode_head(data, start, salt)

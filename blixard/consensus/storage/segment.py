@@ -178,7 +178,7 @@ def corruption_error(path: Path, offset: int, detail: str) -> BlixardError:
 
 
 def create_segment(directory: Path, first_index: int, opening: OpeningRecord | None) -> Segment:
-    """Publish a new segment that contains only its header and its opening record, if any.
+    """Atomically create a segment with only its header and the record from ``opening``, if any.
 
     Raises UNAVAILABLE if the disk is full, `StorageError` if a sync fails, and otherwise OSError.
     """

@@ -1,7 +1,7 @@
-"""Creates a member's initial files, for a new cluster, a join or a single-node upgrade.
+"""Creates a member's initial files, for a new cluster, a join or an upgrade to Raft.
 
-The identity file is always published last. Until then the directory belongs to no member, and the
-next attempt discards the files of an interrupted attempt.
+The identity file is always written last, atomically. Until then the directory belongs to no member,
+and the next attempt discards the files of an interrupted attempt.
 """
 
 from __future__ import annotations
@@ -107,7 +107,8 @@ def write_initial_files(
 ) -> None:
     """Write a snapshot, then a log that continues from it, and finally the identity.
 
-    :param hard_state: the hard state at the snapshot. Its commit index advances with each batch.
+    :param hard_state: the hard state at the snapshot. The stored commit index then advances to the
+        end of each of ``batches``.
     :param before_identity: called once everything except the identity is durable.
 
     The caller must hold the lock and must have checked that existing files can be discarded. Raises

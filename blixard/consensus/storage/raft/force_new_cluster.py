@@ -45,7 +45,7 @@ def all_entries(store: RaftStore) -> Iterator[Entry]:
 def create_sole_voter(
     directory: Path, identity: Identity, *, after: SnapshotMeta, state: Iterable[bytes]
 ) -> None:
-    """Initialize ``directory`` for the only voter of a new incarnation of the cluster.
+    """Initialize ``directory`` for the only voter of the recovered cluster.
 
     :param after: the entry from which the log continues. Its configuration is ignored.
     :param state: the state machine's initial data, in chunks.

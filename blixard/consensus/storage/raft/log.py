@@ -209,8 +209,8 @@ class RaftLog:
         """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
         :param stored_by_quorum: true if a quorum of other nodes already stores this data. In that
-            case, no fsync is forced for new entries, a new term or a new vote. A reset is always
-            synced.
+            case, no fsync is forced for new entries, a new term or a new vote. A reset, which
+            empties the log after a snapshot was installed, is always synced.
 
         Raises ValueError, without writing anything, for changes that a correct core never makes.
         """

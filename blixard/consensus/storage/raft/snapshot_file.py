@@ -1,4 +1,4 @@
-"""Streams snapshot files to and from disk. A file is published atomically.
+"""Streams snapshot files to and from disk. A new file is renamed into place atomically.
 
 Format: magic 8s | version u16 | reserved u16 | length of the metadata u32 | `SnapshotMeta` as
 msgpack | the state machine's data | SHA-256 of all preceding bytes. The leader sends the file to a

@@ -103,8 +103,8 @@ class SnapshotDirectory:
     def adopt(self, received: SnapshotFile) -> None:
         """Move a snapshot from the leader into the directory. The file must already be durable.
 
-        Older snapshots become useless because the entries between them and this snapshot are
-        missing. Safe to repeat after a crash.
+        The existing snapshots become useless for recovery, because the entries between them and
+        this snapshot are missing. Safe to repeat after a crash.
         """
         path = snapshot_path(self._directory, received.meta)
         with self._lock:

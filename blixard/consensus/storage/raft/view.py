@@ -3,6 +3,9 @@
 The view is given every record that is read during recovery, and every record that is written
 afterwards. The state of a running node therefore matches the state that it recovers after a
 restart.
+
+A checkpoint record starts each segment file and summarizes all earlier records. A reset record
+empties the log after a snapshot was installed.
 """
 
 from __future__ import annotations
@@ -98,7 +101,8 @@ class LogView:
                 f"the checkpoint is {checkpoint}, but replaying the preceding records gives "
                 f"{replayed}"
             )
-        # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
+        # The checkpoint's hard state may be newer than the hard state replayed so far, because a
+        # full disk may have caused earlier unsynced records to be rolled back.
         if problem := hard_state_regression(self.hard_state, checkpoint.hard_state):
             return problem
         self.hard_state = checkpoint.hard_state
