@@ -53,8 +53,8 @@ def with_planned_migrations(
 ) -> ClusterState:
     """Return the state in which `vms` are about to migrate as the operation `PLANNED_OPERATION_ID`.
 
-    In that state no clone is in progress, and reachable nodes have removed the leftovers of earlier
-    migrations.
+    In that state no clone is in progress, and reachable nodes have removed the files that earlier
+    migrations left behind.
 
     :param drained_node: the node to treat as cordoned.
     """

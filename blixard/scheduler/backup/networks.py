@@ -22,7 +22,8 @@ def omit_missing_groups(
 ) -> tuple[VmSpec, tuple[str, ...]]:
     """Remove the security groups that the tenant does not have.
 
-    The tenant cannot always create such a group, because another tenant may own the name.
+    Asking the caller to create a missing group would not always work, because another tenant may
+    own the name.
 
     :raises BlixardError: NOT_FOUND if a group is missing and the VM `starts`, because the guest
         could run unfiltered before the caller has read the warning.
@@ -47,7 +48,7 @@ def omit_missing_groups(
 def fall_back_to_current_nics(
     state: ClusterState, spec: VmSpec, replaced_vm: VmRecord
 ) -> tuple[VmSpec, tuple[str, ...]]:
-    """Keep the interfaces of `replaced_vm` if the VM may no longer have the interfaces of `spec`.
+    """Use the interfaces of `replaced_vm` if the interfaces in `spec` are no longer allowed.
 
     :param state: the cluster state without `replaced_vm`.
     """

@@ -34,8 +34,8 @@ def choose_pools(
 ) -> PoolChoice:
     """Choose each disk's pool. A disk that replaces a disk of `replaced_vm` keeps that disk's pool.
 
-    The data directory stands in for an unusable pool, because the loss of a pool is a common reason
-    for a restore.
+    If a pool is unusable, the disk goes to the node's data directory instead. The restore does not
+    fail, because the loss of a pool is a common reason for a restore.
 
     :param nodes: the nodes that could get the VM.
     """

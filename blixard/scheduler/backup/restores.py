@@ -111,7 +111,8 @@ def check_takeover(
 ) -> None:
     """Check that a VM whose host is off can be restored on `node`.
 
-    :param by_id: the caller has named the backup, and so accepts the loss of newer replicas.
+    :param by_id: whether the caller chose the backup by its ID. Such a caller accepts the loss of
+        any replica that is newer than the backup.
     :raises BlixardError: FAILED_PRECONDITION with the reason.
     """
     if reason := takeover_blocker(state, vm, node):

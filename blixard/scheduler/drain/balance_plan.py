@@ -23,7 +23,8 @@ def plan_rebalance(
     """Plan a rebalance with few migrations. The plan has no command if none are needed.
 
     :param max_migrations: maximum number of migrations; 0 for as many as improve the balance.
-    :raises BlixardError: while a node is drained for maintenance, because its VMs will return.
+    :raises BlixardError: while a node is drained for maintenance, because the load will change
+        again when that node's VMs migrate back.
     """
     for node, cordon in sorted(state.cordons.items()):
         if cordon.operation is not UNSET:

@@ -47,7 +47,8 @@ class VmMeasurement(NamedTuple):
     """Facts that a VM's node reports about the VM.
 
     `bytes` is the disk usage. `live_blocker` is the reason why live migration is impossible, or ''
-    if it is possible. `changed_bytes` is what a migration onto each replica would send, by node.
+    if it is possible. `changed_bytes` has an entry for each node with a usable replica of the VM:
+    the size of the changed blocks that a migration to that node would send.
     """
 
     bytes: int = 0
@@ -88,7 +89,7 @@ class BatchOptions:
 
 
 def check_node(state: ClusterState, node: str) -> None:
-    """Raise BlixardError if there is no node of that name that can have VMs."""
+    """Raise BlixardError if the node does not exist, or is a witness (a voter that runs no VMs)."""
     if node in state.members and state.members[node].is_witness:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

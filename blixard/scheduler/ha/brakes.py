@@ -49,7 +49,7 @@ def vm_brake(vm: VmRecord, age_ms: int, timings: HaTimings) -> str:
 
     The limit stops a guest that crashes its host from taking down one host after another.
 
-    :param age_ms: the current age of the state.
+    :param age_ms: the current time on the cluster's monotonic clock (`ClusterState.age_ms`).
     """
     window_ms = timings.failover_window_ms
     recent = sum(age_ms - at_ms < window_ms for at_ms in vm.failover_ages_ms or ())

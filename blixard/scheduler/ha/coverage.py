@@ -23,7 +23,7 @@ def keeps_quorum(state: ClusterState, *lost_nodes: str) -> bool:
 
 
 def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
-    """Yield warnings about what high availability loses while a node is out of service."""
+    """Yield warnings about how taking a node out of service weakens high availability."""
     vms = [vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART]
     if not vms:
         return

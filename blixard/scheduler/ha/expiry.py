@@ -1,4 +1,4 @@
-"""Decides when a lease expires, and when a node's BMC is asked. Pure.
+"""Decides when a lease expires, and when to query a node's BMC for its power state. Pure.
 
 A node's *silence* is the time since the last renewal of its lease. A *ban* makes the cluster refuse
 a node's renewals while the leader cuts the host's power. A VM is armed while its node has promised
@@ -77,7 +77,10 @@ def plan_bmc_queries(state: ClusterState, watch: LeaseWatch, timings: HaTimings)
 def _overdue_leases(
     state: ClusterState, watch: LeaseWatch, timings: HaTimings
 ) -> Iterator[tuple[LeaseRecord, int]]:
-    """Yield each overdue lease that covers armed VMs, and its silence beyond any grace period."""
+    """Yield the overdue lease of each node with armed VMs, together with the node's silence.
+
+    The grace period after a host shutdown or a cluster outage is subtracted from the silence.
+    """
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:
         return

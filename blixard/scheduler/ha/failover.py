@@ -59,10 +59,10 @@ def assign(
 ) -> list[Assignment]:
     """Return an `Assignment` for each highly available VM on a failed node, in start order.
 
-    Each VM competes for the capacity that the VMs before it have left.
+    Each VM can use only the capacity that remains after the earlier VMs have been assigned.
 
     :param failed_at_ms: the time of the failure, on the clock of `node`.
-    :param age_ms: the current age of the state.
+    :param age_ms: the current time on the cluster's monotonic clock (`ClusterState.age_ms`).
     """
     vms = [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
     assignments = []
@@ -149,7 +149,11 @@ def plan_failovers(
 
 
 def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:
-    """Return the `autostart_order` of each failed-over VM from `node` that delays later VMs."""
+    """Return the `autostart_order` of each VM that has just failed over from `node`.
+
+    A VM counts until its start delay has passed, and its start has finished or timed out. VMs with
+    a higher order wait until then.
+    """
     orders = []
     for old_disk in state.old_disks.values():
         vm = state.vms.get(old_disk.vm) if old_disk.node == node else None

@@ -1,4 +1,4 @@
-"""The waits and limits of the leader's decisions on high availability."""
+"""The delays and limits with which the leader expires node leases and fails VMs over."""
 
 from __future__ import annotations
 
@@ -16,13 +16,15 @@ class HaTimings(Value, frozen=True):
 
     :param margin_ms: added to a node's lease and watchdog timeout, for clocks that run at
         different rates and for the time that a reset takes.
-    :param ask_bmc_ms: the time without a renewal after which the node's BMC is asked.
+    :param ask_bmc_ms: how long after a node's last renewal the leader asks the node's BMC whether
+        the host is off.
     :param new_leader_ms: the time for which a new leader expires no lease, so that the nodes can
         find the leader and renew.
-    :param outage_ms: a longer time without a leader counts as an outage of the cluster.
-    :param outage_grace_ms: the additional wait after an outage, because links and hosts return at
-        different times.
-    :param shutdown_grace_ms: the additional wait for a host that has shut down in order.
+    :param outage_ms: if the cluster has no leader for longer than this, that counts as an outage.
+    :param outage_grace_ms: the additional time before a lease expires after an outage, because
+        links and hosts return at different times.
+    :param shutdown_grace_ms: the additional time before the lease of a host expires, if the host
+        has shut down cleanly.
     :param start_timeout_ms: how long a VM that does not start holds back the VMs after it.
     :param failovers_max: how often a VM fails over automatically within `failover_window_ms`.
     """

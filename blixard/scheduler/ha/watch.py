@@ -3,6 +3,8 @@
 Every node keeps these measurements on its own monotonic clock. A node sees a renewal only after the
 renewal was sent, so the measured silence never exceeds the real silence, on any node. A new leader
 can therefore continue with its own measurements. That matters when the failed host was the leader.
+
+An outage is a long period in which this node knew no leader.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ One renewal is not enough, because that renewal may have been sent before the ou
 
 
 class Sighting(Value, frozen=True):
-    """Since when this node has seen `renewal` as the newest renewal of a lease.
+    """The sequence number of a lease's newest renewal, and when this node first saw it.
 
-    While `renewal` is less than `back_at`, the lease's node has not returned from an outage.
+    After an outage, the lease's node counts as missing until `renewal` reaches `back_at`.
     """
 
     renewal: int

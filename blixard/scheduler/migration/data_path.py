@@ -1,7 +1,8 @@
-"""Decides what the cluster state says about the data path of a migration. Pure.
+"""Determines from the cluster state which data paths a migration may use. Pure.
 
 The data path is native TLS (directly between the two QEMU processes) or the tunnel between the two
-nodes. If nothing here rules out native TLS, the source probes the target.
+nodes. If nothing here rules out native TLS, the source node tests whether it can connect to the
+target that way.
 """
 
 from __future__ import annotations

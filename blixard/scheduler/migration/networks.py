@@ -92,8 +92,9 @@ def conflicting_addresses(state: ClusterState, record: VmRecord, node: str) -> f
 def _ignored_vxlan_nodes(state: ClusterState, source: str, *, is_failover: bool) -> set[str]:
     """Return the nodes whose VMs need not be reachable over VXLAN from a VM's next node.
 
-    VMs leave a failed or drained node one at a time. The remaining VMs must block neither the first
-    VM that leaves nor a later migration of that VM.
+    A VM may normally move only to a node that can reach the other VMs on its VXLAN networks. But
+    VMs leave a failed or drained node one at a time. If the VMs that are still on that node
+    counted, they could block the first VM from leaving, or from migrating again later.
     """
     if not state.networks:
         return set()

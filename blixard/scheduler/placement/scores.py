@@ -35,7 +35,10 @@ RESIDENT_VM_COST = 10
 _ONE_WAY_COST = 2_500
 """Cost of migrating to a node from which the VM cannot migrate back. Outweighs all memory costs."""
 _FULL_COPY_COST = 2_000
-"""Cost that a migration onto the VM's replica saves. Outweighs all memory costs."""
+"""Subtracted for a node with a usable replica of the VM, which needs only the changed blocks.
+
+This outweighs all memory costs.
+"""
 _REPLICA_DROP_COST = 5_000
 """Cost of migrating to a node with a replica that the migration cannot use, and therefore drops.
 
@@ -166,7 +169,7 @@ def _node_scores(
 def _last_resort_nodes(
     state: ClusterState, vm: VmRecord, nodes: _NodeTable, percents: Sequence[int]
 ) -> Iterator[int]:
-    """Yield the indexes of nodes that would lose a replica of the VM or lack capacity for it.
+    """Yield the indexes of nodes that are full, or whose replica the migration would discard.
 
     Both kinds of node get the same cost. If only replica nodes had that cost, a forced migration
     would overload a full node just to keep a replica.

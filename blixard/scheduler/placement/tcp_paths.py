@@ -46,7 +46,7 @@ def path_blocker(state: ClusterState, source: str, target: str, purpose: str) ->
 
 
 def replication_blocker(state: ClusterState, node: str) -> str:
-    """Return why `node` can replicate VMs to none of the other nodes; '' if it can."""
+    """Return a message if `node` has no TCP path to any other node for replication, or else ''."""
     blocked = nodes_without_path(state, node)
     if not blocked or not {node, *blocked}.issuperset(state.nodes):
         return ""

@@ -28,9 +28,10 @@ def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> boo
 def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Return whether `node` lacks capacity for the VM if the VM's current host fails.
 
-    The other VMs that would fail over from that host to `node` count too. If `node` is overbooked,
-    only the VMs whose UUIDs sort last get another replica node. Otherwise all replicas would move
-    at once, and overbook the next node.
+    The other VMs that would fail over from that host to `node` count too. If `node` already has
+    this VM's replica, only the VMs with a lower UUID count. On an overcommitted node, only the VMs
+    whose UUIDs sort last therefore get another replica node. If all VMs counted, all replicas would
+    move at once, and overcommit the next node.
     """
     if node in node_load.loads_of_vm(vm, state.operations):
         return False
@@ -52,7 +53,8 @@ def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
 def _splits_group(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Return whether a failover to `node` would separate the VM from its affinity group.
 
-    The group follows the replicas of the highly available member whose UUID sorts first.
+    Among the group's highly available VMs, the VM with the lowest UUID chooses its replica nodes
+    freely. The other VMs should have their replicas on the same nodes.
     """
     for constraint in affinity.group_constraints(state, vm, "together"):
         members = (state.vms[uuid] for uuid in sorted(constraint.others.get(vm.node, ())))

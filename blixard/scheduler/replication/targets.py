@@ -216,7 +216,10 @@ def _start_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
 
 
 class _ZoneCheck:
-    """Checks whether all nodes are in one zone. Cached, because a list asks once for each VM."""
+    """Checks whether all nodes are in one zone.
+
+    The result is cached, because listing VMs repeats the check for each VM.
+    """
 
     def __init__(self) -> None:
         self._cached: tuple[object, bool] = (None, False)

@@ -133,8 +133,8 @@ def _clone_disks(
 ) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
     """Return the clone's disks, and a map from each copied volume to its source volume.
 
-    The request may list the clone's disks. A listed volume is then copied from a source volume if
-    it does not exist yet and has the name that `cloned_volume_name` gives to that copy.
+    The request may list the clone's disks. A listed volume is a copy if it does not exist yet, and
+    if its name equals the `cloned_volume_name` of one of the source's volumes.
     """
     originals = {
         cloned_volume_name(disk.volume, source.name, desired.spec.name): disk

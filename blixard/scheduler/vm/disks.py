@@ -131,7 +131,8 @@ def plan_volume(
 ) -> VolumePlan:
     """Plan the change that brings a volume to its desired state.
 
-    :param node: the node for a new volume, unless only other nodes can use its pool.
+    :param node: the preferred node for a new volume. Another node is chosen if this node cannot use
+        the pool.
     :param pool: the requested storage pool; '' for no change.
     :raises BlixardError: if that is impossible; the error names the field.
     """
@@ -313,7 +314,8 @@ def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str)
     Before feature level 8, an image name could be reassigned to other content while VMs still used
     the name.
 
-    :raises BlixardError: FAILED_PRECONDITION if `reference` is the VM's image and was rebound.
+    :raises BlixardError: FAILED_PRECONDITION if `reference` names the VM's image, and that name now
+        refers to other content.
     """
     image = state.images.get(reference)
     if reference == record.image and image is not None and image.sha256 != record.image_sha256:

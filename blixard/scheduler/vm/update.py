@@ -48,7 +48,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `new_name`: the name to rename the VM to.
     - `preferred_node`: the node that wins a tie for a new VM.
     - `on_node`: the node that a new VM must be on.
-    - `home`: the node that the VM returns to; '' keeps the current home, '*' removes it.
+    - `home`: the node that the VM returns to after a drain; '' keeps the current home, '*' removes
+      it.
     - `user_data`: the fingerprint of the spec's user-data.
     - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
     - `excluded_nodes`: nodes that the scheduler must not choose; does not apply if the node is
