@@ -203,7 +203,8 @@ METHODS: tuple[Method, ...] = (
     _row(_TOKEN, r.CreateTokenRequest, r.TokenReply, "token.write", _REPLICATED),
     _row(_TOKEN, r.ListTokensRequest, r.ListTokensReply, "token.read"),
     _row(_TOKEN, r.RevokeTokenRequest, r.TokenReply, "token.write", _REPLICATED),
-    # The permission to read is enough, because a link never has more access than its creator.
+    # The permission to read is enough, because a sign-in link never grants more access than its
+    # creator has.
     _row(_SESSION, r.CreateSignInLinkRequest, r.CreateSignInLinkReply, "read", _REPLICATED,
          where=Routing.HERE),
     _row(_SESSION, r.ListSessionsRequest, r.ListSessionsReply, "token.read"),
