@@ -17,14 +17,16 @@ class FencingMetrics:
         )
         self.bmc_queries = Counter(
             "blixard_bmc_queries_total",
-            "Queries of this node to the BMC of a host that stopped renewing its lease, by result: "
-            "on, off, powered_off or failed.",
+            "Power state queries that this node sent to the BMC of a host that stopped renewing "
+            "its lease, by result: on (the host was left running), off (the host was already off), "
+            "powered_off (this node cut the power) or failed.",
             ("result",),
             registry=registry,
         )
         self.witness_reachable = Gauge(
             "blixard_cluster_witness_reachable",
-            "1 if the witness responds to the leader, otherwise 0. Only the leader reports this.",
+            "1 if the witness (a voter that runs no VMs) responds to the leader, otherwise 0. Only "
+            "the leader reports this.",
             ("member",),
             registry=registry,
         )

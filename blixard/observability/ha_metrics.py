@@ -19,18 +19,21 @@ class HaMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self._vms = Gauge(
             "blixard_cluster_ha_vms",
-            "VMs with high availability, by state: protected, unprotected, failing_over, waiting.",
+            "VMs with high availability, by state: protected (would fail over if the host failed), "
+            "unprotected (would not), failing_over, or waiting (the host has failed, and the VM "
+            "cannot fail over automatically).",
             ("state",),
             registry=registry,
         )
         self._critical_hosts = Gauge(
             "blixard_cluster_ha_critical_hosts",
-            "Hosts whose loss would cost the quorum or leave a VM with high availability down.",
+            "Hosts whose failure would break the quorum, or leave a highly available VM unable to "
+            "fail over.",
             registry=registry,
         )
         self.armed = Gauge(
             "blixard_cluster_ha_armed",
-            "0 while high availability is disarmed in the whole cluster, otherwise 1.",
+            "0 while automatic failover is turned off in the whole cluster, otherwise 1.",
             registry=registry,
         )
         self.expired_leases = Gauge(

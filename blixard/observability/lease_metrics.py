@@ -16,7 +16,8 @@ class LeaseMetrics:
         )
         self.watchdog_seconds = Gauge(
             "blixard_ha_watchdog_timeout_seconds",
-            "Timeout of the watchdog that the guard feeds; 0 if the guard feeds none.",
+            "Timeout of the watchdog that blixard-guard, the self-fencing service, keeps "
+            "resetting; 0 if no watchdog is in use.",
             registry=registry,
         )
         self.remaining_seconds = Gauge(
@@ -26,7 +27,7 @@ class LeaseMetrics:
         )
         self.guarded = Gauge(
             "blixard_ha_guarded_guests",
-            "Guests that the guard freezes when this node's lease ends.",
+            "Guests that blixard-guard freezes or kills when this node's lease ends.",
             registry=registry,
         )
         self.frozen = Gauge(
@@ -36,8 +37,8 @@ class LeaseMetrics:
         )
         self._renewals = Counter(
             "blixard_ha_lease_renewals_total",
-            "Attempts to renew this node's lease, by result: direct, forwarded by another member, "
-            "or failed.",
+            "Attempts to renew this node's lease, by result: direct (proposed by this node), "
+            "forwarded (proposed by another member for this node) or failed.",
             ("result",),
             registry=registry,
         )

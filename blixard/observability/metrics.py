@@ -2,7 +2,8 @@
 
 Label values must come from small fixed sets (transports, RPC methods, error codes, VM states,
 nodes) and never from caller input, because each new combination creates a permanent time series.
-The exception is the usage of VMs, whose series end when the VM stops or leaves the node.
+The per-VM usage metrics are an exception. Their series are removed when the VM stops or leaves the
+node.
 """
 
 from __future__ import annotations
@@ -182,17 +183,20 @@ class ClusterMetrics(Collector):
         )
         self.old_disks = Gauge(
             "blixard_cluster_old_disks",
-            "Old disks left by failovers and not yet deleted.",
+            "Old disks that are not yet deleted. An old disk is the set of files that a VM left on "
+            "its former node in a failover.",
             registry=registry,
         )
         self.old_disk_bytes = Gauge(
             "blixard_cluster_old_disk_bytes",
-            "Bytes of old disks, as reported by their nodes.",
+            "Bytes of the disks that VMs left on their former nodes in failovers, as reported by "
+            "those nodes.",
             registry=registry,
         )
         self.split_brains = Gauge(
             "blixard_cluster_split_brains",
-            "Old disks whose guests kept running after a failover, until the disks are deleted.",
+            "Failovers after which the guest kept running on its former node. Each counts until "
+            "the disks on that node are deleted.",
             registry=registry,
         )
         registry.register(self)
@@ -251,7 +255,8 @@ class NodeMetrics:
         )
         self.streaming_resumes = Counter(
             "blixard_vm_streaming_resumes_total",
-            "Resumes of guests that had paused because a read of their arriving image failed.",
+            "Resumes of guests that had paused because a read failed while the node was still "
+            "fetching their image.",
             registry=registry,
         )
         self.store_used = gauge(

@@ -17,13 +17,14 @@ class PathMetrics:
         )
         self.switches = Counter(
             "blixard_path_switches_total",
-            "Changes of the path to another node, by the new path: direct, relay or none.",
+            "Changes of the path to another node, by the new path: direct, relay or none (no path "
+            "works).",
             ("path",),
             registry=registry,
         )
         self.peers = Gauge(
             "blixard_path_peers",
-            "Other nodes by their current path: direct, relay or none.",
+            "Other nodes by their current path: direct, relay or none (no path works).",
             ("path",),
             registry=registry,
         )

@@ -16,7 +16,8 @@ class ReplicationMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self._vms = Gauge(
             "blixard_cluster_protected_vms",
-            "VMs with replication enabled, by whether their replicas are in_time or late.",
+            "VMs with replication enabled, by the state of their replicas: in_time (all requested "
+            "replicas are up to date) or late (a replica is missing, unreachable or lags too far).",
             ("copies",),
             registry=registry,
         )
@@ -38,14 +39,14 @@ class ReplicationMetrics:
         )
         self._attempts = Counter(
             "blixard_standby_renewals_total",
-            "Attempts to update a replica of one of this node's VMs, by result: whole or "
-            "unfinished.",
+            "Attempts to update a replica of one of this node's VMs, by result: whole (the update "
+            "completed) or unfinished (the update failed or was interrupted).",
             ("result",),
             registry=registry,
         )
         self.damaged = Gauge(
             "blixard_cluster_damaged_vms",
-            "VMs with known damage, by whether it is in their own disks or in a replica.",
+            "VMs with known damage, by the damaged part: disk (the VM's own disks) or replica.",
             ("part",),
             registry=registry,
         )

@@ -23,8 +23,8 @@ class ScheduleMetrics:
         )
         self._overdue = gauge(
             "blixard_cluster_backups_overdue",
-            "VMs whose scheduled backup is still missing when the next one is due or after six "
-            "hours.",
+            "VMs with an overdue backup. A backup is overdue six hours after its scheduled time, "
+            "or at the next scheduled time if that is sooner.",
             ("schedule",),
         )
         self._late = gauge(
