@@ -8,7 +8,8 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-# The event loop holds only weak references, so a running task could be garbage collected.
+# The event loop holds only weak references, so without this set a running task could be garbage
+# collected.
 _running: set[asyncio.Task[Any]] = set()
 
 
@@ -50,8 +51,9 @@ async def cancel_and_wait_all(tasks: Collection[asyncio.Task[Any]]) -> None:
 async def cancel_all(*tasks: asyncio.Future[Any]) -> None:
     """Cancel the tasks and wait until they have ended. Their errors are discarded.
 
-    Unlike `cancel_and_wait_all`, this function passes a cancellation of the caller on to the tasks,
-    and asyncio does not log the tasks' errors as never retrieved.
+    This function differs from `cancel_and_wait_all` in two ways. If the caller is cancelled while
+    it waits, the tasks are cancelled again. Also, asyncio does not log "Task exception was never
+    retrieved" for the tasks.
     """
     for task in tasks:
         task.cancel()
