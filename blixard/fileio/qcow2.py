@@ -11,8 +11,8 @@ import struct
 import msgspec
 
 MAGIC = b"QFI\xfb"
-# The default size of a cluster. The first cluster holds the header, its extensions and the backing
-# file name.
+# The default size of a qcow2 cluster. The first cluster holds the header, its extensions and the
+# backing file name.
 HEADER_READ_BYTES = 65536
 MAX_NAME_BYTES = 1023
 V2_HEADER_BYTES = 72
