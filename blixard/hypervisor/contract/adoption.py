@@ -41,7 +41,7 @@ class AdoptionBackend(Protocol):
         """Remove an orphaned domain and its directory, like `undefine` but by name.
 
         Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
-        active, or was created outside Blixard and so is not orphaned.
+        active, or is not orphaned. A domain that was created outside Blixard is never orphaned.
         """
 
     async def describe_foreign(

@@ -123,16 +123,18 @@ class GuestAgentBackend(Protocol):
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
         """Upload a complete tar archive, unpack it in the guest, and return its metadata.
 
-        A missing directory is created. Files in the archive replace existing files; others stay.
+        A missing directory is created. Files in the archive replace existing files of the same
+        name, and all other existing files are kept.
 
-        Raises with field ``directory``: INVALID_ARGUMENT if the path is not a directory;
-        FAILED_PRECONDITION if unpacking is impossible, or if a directory would replace a
-        non-directory or the reverse, in which case nothing is changed. Exceptions from ``body``
-        propagate.
+        Raises INVALID_ARGUMENT if the path is not a directory, and FAILED_PRECONDITION if unpacking
+        is impossible. Also raises FAILED_PRECONDITION, without changing anything, if a directory
+        would replace an existing non-directory, or vice versa. These errors have the field
+        ``directory``. Exceptions from ``body`` propagate.
         """
 
     def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a directory as a tar archive, like read_from_guest. Member names are untrusted.
 
-        Raises with field ``directory``: NOT_FOUND, or INVALID_ARGUMENT for a non-directory.
+        Raises NOT_FOUND if the path does not exist, and INVALID_ARGUMENT if the path is not a
+        directory. Both errors have the field ``directory``.
         """

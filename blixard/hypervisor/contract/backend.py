@@ -88,7 +88,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     """The observed state of a domain at one moment.
 
     :param reason: human-readable reason for the state; may be empty.
-    :param revision: the revision of the persistent definition, which applies at the next boot.
+    :param revision: the revision of the VM's spec from which the persistent definition was
+        generated. That definition applies at the next boot.
     :param running_revision: the revision from which the running guest got its hot-pluggable
         settings. The value is set at boot and by each update(); None while off.
     :param boot_revision: the revision that the running guest booted from; None if off or unknown.
@@ -105,7 +106,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
         never takes effect in a guest without a balloon driver.
     :param max_memory_mib: the memory limit that the guest booted with; None while off.
-    :param reverting: the request number that record_revert() stored in the definition, or 0.
+    :param reverting: the number of a pending request to revert to a snapshot, which record_revert()
+        stored in the definition; 0 if no revert is pending.
     :param saved: the domain is off, and its next start restores saved memory (managed save).
     :param keeps_name: the domain is off, but the hypervisor currently cannot rename it.
     :param machine: the running guest's machine type; '' while off.
@@ -114,7 +116,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
     :param other_accelerator: the persistent definition was written for a different accelerator (KVM
         or TCG) than the backend now uses.
-    :param streaming: the root disk has not switched to its local base image yet.
+    :param streaming: the root disk still reads its base image over NBD, or has not finished
+        switching to the local copy of that image.
     :param has_disk_error: the guest is paused because a read or write of a disk has failed.
     """
 
@@ -161,8 +164,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     :param offer: the machine types and CPU available to guests; None if the hypervisor does not
         report them.
-    :param nat_subnet: the IPv4 subnet of ``nat``: the subnet that guests already use, or else the
-        subnet that will be created for the next guest.
+    :param nat_subnet: the IPv4 subnet of the built-in network ``nat``. If that network does not
+        exist yet, this is the subnet with which the network will be created.
     :param mtus: the MTU in bytes of each configured network whose bridge exists.
     """
 
@@ -246,9 +249,9 @@ class Backend(
         calling define() or undefine().
 
         Raises ALREADY_EXISTS if another domain has the name or the uuid; FAILED_PRECONDITION if an
-        existing overlay has another base or is larger, or the base image is unusable;
-        RESOURCE_EXHAUSTED if the disk is full; and FAILED_PRECONDITION with field ``firmware`` if
-        the host lacks the firmware.
+        existing overlay has a different base image or is larger than `domain` specifies, or the
+        base image is unusable; RESOURCE_EXHAUSTED if the disk is full; and FAILED_PRECONDITION with
+        field ``firmware`` if the host lacks the firmware.
         """
 
     async def update(self, domain: Domain) -> None:
@@ -328,9 +331,10 @@ class Backend(
         removed and this method returns False. Cancelling the calling task does not stop the copy,
         so a cancelled caller must make `on_progress` return False.
 
-        Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
-        a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
-        the disk is full.
+        Raises FAILED_PRECONDITION if the source is missing, is active, or has a managed save.
+        Raises the same code if the source has a different base image or a larger disk than
+        `domain`. Raises CONFLICT if the source disk changed during the copy, and RESOURCE_EXHAUSTED
+        if the file system is full.
         """
 
     async def clone_disks(
@@ -356,8 +360,8 @@ class Backend(
         cannot start during the export. Cancelling the calling task does not stop the export, so a
         cancelled caller must make `on_progress` return False.
 
-        Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
-        if the disk is full.
+        Raises FAILED_PRECONDITION if the domain is missing, is active or has a managed save, and
+        RESOURCE_EXHAUSTED if the disk is full.
         """
 
     async def rename(self, uuid: str, name: str) -> None:
@@ -378,7 +382,10 @@ class Backend(
         """Filters the guests' traffic. The backend prepares the filters before a guest starts."""
 
     def use_cluster_networks(self, read: Callable[[], ClusterNetworks]) -> None:
-        """Set the source of the cluster networks. The backend calls `read` from any thread."""
+        """Set the function that returns the networks that are defined for the whole cluster.
+
+        The backend calls `read` from any thread.
+        """
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         """Update the firewall and the named cluster networks, and remove deleted networks.

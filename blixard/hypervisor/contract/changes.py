@@ -1,12 +1,14 @@
 """Defines the backend calls that migrate only the blocks that changed since a checkpoint.
 
-The target has a replica of the disks at the checkpoint `since`. The caller keeps this order:
+A checkpoint is a point in time from which a dirty bitmap tracks the changes to a disk. The target
+already has a replica of the disks as they were at the checkpoint `since`. The caller keeps this
+order:
 
 1. Target: `receive`, `create_rollback_point` for each writable file of the replica, and
    `use_replica`.
 2. Source: `split_changes`, and `send` with a `TargetLayout` that names `since`.
-3. After a success, target: `keep_replica`. After a failure, source: `merge_changes`, and target:
-   `undefine` and `roll_back`.
+3. After a success, the target calls `keep_replica`. After a failure, the source calls
+   `merge_changes`, and the target calls `undefine` and `roll_back`.
 
 See docs/development/decisions/098-migration-onto-replica.md for the reasons.
 """
@@ -45,7 +47,8 @@ class ChangesBackend(Protocol):
     async def inspect_changes(self, uuid: str, since: str) -> Mapping[str, DiskChanges]:
         """Return the changes of the root disk and of each attached volume, by path.
 
-        Raises FAILED_PRECONDITION with the reason if the changes cannot be migrated separately.
+        Raises FAILED_PRECONDITION with the reason if sending only the changed blocks is not
+        possible.
         """
 
     async def split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
@@ -86,14 +89,14 @@ class ChangesBackend(Protocol):
         """Make a replica's files the disks of a domain that `receive` has prepared.
 
         :param files: the replica's file for the path of each disk. The disk becomes a hard link to
-            that file, or a copy if it is on another file system.
+            that file, or a copy if the two paths are on different file systems.
         :param checkpoint: the name that the source will pass to `split_changes`.
         """
 
     async def keep_replica(self, uuid: str, directory: str) -> bool:
         """Delete the rollback points of a domain that has arrived, if it has any.
 
-        Returns False if the rollback points cannot be deleted until the guest has run.
+        Returns False if the guest has to run before the rollback points can be deleted.
         """
 
 

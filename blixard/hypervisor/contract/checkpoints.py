@@ -79,7 +79,7 @@ class CheckpointExport(Protocol):
 
     @property
     def quiesced(self) -> bool:
-        """True if the guest was off, and also if its file systems were frozen meanwhile."""
+        """Whether the guest was off, or had its file systems frozen, at the checkpoint."""
 
     @property
     def freeze_problem(self) -> str:
@@ -145,10 +145,12 @@ class CheckpointBackend(Protocol):
         the session too, but only after the session has run for `TIME_SLICE_SECONDS`.
 
         Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
-        live migrations, hot-plugs and restarts of the daemon and libvirtd. A disk is not
-        `incremental` if `since` is unknown or unreliable for that disk.
+        live migrations, hot-plugs and restarts of the daemon and libvirtd. If the checkpoint
+        `since` is unknown or unreliable for a disk, the disk must be read in full, and its
+        `DiskReader.incremental` is False.
 
-        :param chain: 1 to 40 of ``a-z``, ``0-9`` and ``-``.
+        :param chain: the chain's name, which has 1 to 40 characters from ``a-z``, ``0-9`` and
+            ``-``.
         :param since: the `checkpoint` of an earlier session; '' to begin a chain.
         :param quiesce: whether to freeze the guest's file systems; see
             blixard.hypervisor.contract.freeze_backoff.
@@ -196,5 +198,5 @@ class CheckpointBackend(Protocol):
 
         :param uuid: the domain that the disk may be attached to. The domain cannot start during the
             check. If its guest is running, only the header is checked.
-        :param base_path: the image that the file must be built on; '' accepts any.
+        :param base_path: the expected backing file; '' accepts any backing file.
         """

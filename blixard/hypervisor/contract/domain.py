@@ -106,7 +106,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param revision: the spec revision this definition came from; :class:`Observation` reports it.
     :param max_vcpus: the highest vCPU count that update() can reach by hot-plugging; 0 disables
         hot-plug.
-    :param max_memory_mib: the same limit for memory.
+    :param max_memory_mib: the highest memory size that update() can reach without a restart.
     :param disks: volumes, in the order in which the guest sees them.
     :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
     :param platform: the CPU baseline; None for the host's CPU and newest machine type.

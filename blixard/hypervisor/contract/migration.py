@@ -20,7 +20,7 @@ from blixard.model.errors import BlixardError, Code
 UNRESPONSIVE_FIELD = "process"
 """The `field` of errors about a guest whose process hangs."""
 MIXED_POOLS = "it has snapshots, and only some of its disks are on shared pools"
-"""Why a guest with snapshots, and with both shared and local disks, can only migrate offline."""
+"""Why a live migration is refused if a guest has snapshots and mixes shared and local disks."""
 
 
 class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,8 +37,9 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param direct_io: whether the disks can be opened with O_DIRECT.
     :param name: the domain's name, which may be newer than the running guest's name on the source.
     :param live: True for a live migration, False for an offline migration.
-    :param since: the checkpoint of the replica that the target uses as the disks; '' if the disks
-        are empty. See `blixard.hypervisor.contract.changes`.
+    :param since: '' if the target starts with empty disks. Otherwise the target starts with a
+        replica of the disks, and `since` names the checkpoint (point in time) of that replica. See
+        `blixard.hypervisor.contract.changes`.
     :param accepts_snapshots: whether a live migration may bring the guest's snapshots. If not, the
         live migration of a guest with snapshots fails.
     :param root_path: the root disk, if it is in a storage pool.
@@ -143,8 +144,9 @@ class MigrationBackend(Protocol):
         This creates the directory, empty disks of the exact sizes, the cloud-init seed and the
         networks. Leftovers of an earlier attempt, including a paused guest, are removed first. If
         an old disk were reused, the guest would see old data in the blocks that the migration does
-        not write. Call this only for a VM that has no run permit here. A running guest is left
-        unchanged and causes FAILED_PRECONDITION. Shared disks are neither changed nor sent.
+        not write. Do not call this method on the host that has the VM's run permit. A running guest
+        is left unchanged and causes FAILED_PRECONDITION. Disks on shared storage are neither
+        changed nor sent.
 
         :param domain: its root disk must have the same size as on the source.
         :param volume_bytes: the virtual size of each volume, by name.
@@ -194,9 +196,9 @@ class MigrationBackend(Protocol):
         paused. A stopped domain also counts as here. False means that only the target has the
         guest.
 
-        The tunnel to the target must already be closed. Raises `unresponsive_error` for a paused
-        guest whose process hangs, because the hypervisor may still be about to complete the
-        migration and remove the guest from this host.
+        The tunnel to the target must already be closed. Raises `unresponsive_error` if the guest is
+        paused and its process hangs. The answer is then unknown, because the hypervisor may still
+        complete the migration and remove the guest from this host.
         """
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:

@@ -1,7 +1,8 @@
 """Defines how two nodes set up a live migration over QEMU's native TLS.
 
-With native TLS, the two QEMU processes connect to each other directly. The tunnel then carries only
-the heartbeat, libvirt's control connection, and the files that libvirt does not migrate.
+Without native TLS, all data passes through a tunnel between the two nodes. With native TLS, the two
+QEMU processes connect to each other directly. The tunnel then carries only the heartbeat, libvirt's
+control connection, and the files that libvirt does not migrate.
 
 The calls are made in this order: `check_ready` on the source, `answer_probe` on the target, `probe`
 on the source, `admit` on the target, and `OutgoingAttempt.start` on the source. Each call raises
@@ -20,7 +21,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.tunnel_offer import TunnelOffer
 
 NATIVE_FIELD = "native_tls"
-"""The `field` of the errors that rule out native TLS, but not the tunnel."""
+"""The `field` of errors after which the migration must use the tunnel instead of native TLS."""
 BUSY_SECONDS = 20.0
 """How long a migration waits for the host's certificate directory before it uses the tunnel.
 
@@ -66,12 +67,13 @@ class OutgoingAttempt(Protocol):
     request: NativeRequest
 
     async def lock(self) -> None:
-        """Take this host's certificate directory now, instead of in `start`.
+        """Lock this host's certificate directory now, instead of in `start`.
 
         Each host has one such directory. An attempt holds the directory until QEMU has loaded the
         certificates, which takes about a second.
 
-        :raises BlixardError: `busy_error` after `BUSY_SECONDS`.
+        :raises BlixardError: `busy_error` if another attempt still holds the directory after
+            `BUSY_SECONDS`.
         """
 
     async def start(self, offer: NativeOffer, tunnel: Tunnel) -> NativeEndpoint:

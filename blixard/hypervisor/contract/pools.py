@@ -15,7 +15,8 @@ class DiskMove(msgspec.Struct, frozen=True, kw_only=True):
 
     :param uuid: the domain that has the disk; '' for none.
     :param overlay: the root disk at its new path; None for a volume.
-    :param may_start: False only continues or ends a copy that an earlier call has started.
+    :param may_start: whether `move_disk` may start a new copy. If False, the call only continues or
+        ends a copy that an earlier call has started.
     """
 
     uuid: str
@@ -37,9 +38,9 @@ class PoolBackend(Protocol):
         the copy, so both files are equal until `finish_disk_move`. Returns False if the guest uses
         the source and no copy is in progress, for example because `on_progress` returned False.
 
-        After an error or a cancellation, call this method with `may_start` False to reach the state
-        that either return value describes. The copy of an active guest's disk has no snapshots and
-        no checkpoints.
+        After an error or a cancellation, the state is unknown. Call this method again with
+        `may_start` set to False, which brings the disk into one of those two states. The copy of an
+        active guest's disk has no snapshots and no checkpoints.
         """
 
     async def finish_disk_move(self, uuid: str, directory: str) -> None:

@@ -65,8 +65,9 @@ class SnapshotBackend(Protocol):
     async def restore_snapshots(self, uuid: str, directory: str) -> None:
         """Make the snapshots usable again after a live migration, on the host that has the domain.
 
-        Until then, `VmFiles.snapshot_note` exists, `snapshots` may omit snapshots, and `send`
-        fails. Does nothing if that file or the domain does not exist.
+        Until this call, the snapshots' metadata is kept in the file `VmFiles.snapshot_note`. While
+        that file exists, `snapshots` may omit snapshots, and `send` fails. Does nothing if that
+        file or the domain does not exist.
 
         :param directory: the domain's directory.
         """

@@ -17,7 +17,7 @@ class StreamingBackend(Protocol):
     """Connects a guest to an NBD export of its base image, and later to the local file."""
 
     async def listen_for_image(self, uuid: str) -> int:
-        """Listen on the socket on which the guest expects the export, and return its descriptor.
+        """Listen on the socket where QEMU expects the NBD export. Return the file descriptor.
 
         The socket replaces any earlier socket of the domain. The caller closes the descriptor.
         """
@@ -29,8 +29,8 @@ class StreamingBackend(Protocol):
         False. The disk must not grow meanwhile. The guest pauses briefly for the switch itself. A
         domain with saved memory cannot switch until it has been started.
 
-        After a crash or an error, the next call continues or undoes the work, and no write of the
-        guest is lost. Make that call before any other call that changes the domain.
+        After a crash or an error, call end_streaming() again before making any other change to the
+        domain. That call continues or undoes the work, and no write of the guest is lost.
 
         :param resume_after_error: also resume a guest that a disk error has paused.
 

@@ -37,8 +37,8 @@ class Tunnels(Protocol):
 
         The tunnel connects to the hypervisor's socket (`control`). It also connects to the sockets
         of the incoming guest (`disks`, `memory`) and of the backend (`files`), once those sockets
-        are listening. An existing tunnel for the same operation is closed. This end closes when the
-        source's end does.
+        are listening. An existing tunnel for the same operation is closed. The target's end of the
+        tunnel closes when the source's end closes.
 
         :raises BlixardError: UNAVAILABLE if tunnels are not available. The message names the
             setting to change.

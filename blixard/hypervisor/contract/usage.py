@@ -11,8 +11,8 @@ class UsageCounters(msgspec.Struct, frozen=True, kw_only=True):
     """One reading of a guest or a host. CPU time and traffic are totals since `started_at`.
 
     :param started_at: when the guest or host started. If this value changes, the totals have
-    restarted from zero. :param read_at: when the counters were read, in seconds on the same
-    monotonic clock.
+        restarted from zero.
+    :param read_at: when the counters were read. Both times are seconds on the same monotonic clock.
     """
 
     started_at: float = 0.0

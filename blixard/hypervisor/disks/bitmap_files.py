@@ -24,7 +24,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import image_sandbox
 
 BitmapSelector = Callable[[str, bool], bool]
-"""Selects bitmaps by name and by whether they have recorded every write."""
+"""Returns whether to select a bitmap, given its name and whether it has recorded every write."""
 
 _ENTRY = struct.Struct(">12xI2xHI")  # flags, name length, length of extra data before the name
 _IN_USE, _RECORDING = 1, 2

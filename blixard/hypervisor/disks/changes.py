@@ -1,7 +1,8 @@
 """Merges qcow2 files, copies their dirty bitmaps, and keeps internal snapshots, using qemu-img.
 
-No guest may be using the files. A rollback point is an internal snapshot that libvirt does not
-know. QEMU writes new data to new clusters, so the snapshot survives a crash at any time.
+No guest may be using the files. A rollback point is an internal snapshot that preserves a disk's
+content while a migration writes to the disk. libvirt has no metadata for that snapshot. QEMU writes
+new data to new clusters, so the snapshot survives a crash at any time.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ async def _run_snapshot_command(path: Path, option: str, name: str) -> None:
 
 
 async def _run(written: Path, arguments: tuple[str, ...], *fds: int) -> None:
-    """Run qemu-img on the descriptors, and make the file `written` durable."""
+    """Run qemu-img on the file descriptors, and make the file `written` durable."""
     with file_errors(f"changing {written}"):
         limits = Limits(
             wall_seconds=_TIMEOUT_SECONDS,

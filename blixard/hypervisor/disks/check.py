@@ -33,7 +33,7 @@ _HOST_ERRORS = (errno.ENOMEM, errno.EACCES, errno.EMFILE, errno.ENFILE, errno.EA
 _FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
 """qemu-img's memory limit grows by one byte for this many bytes of the file.
 
-qemu-img needs two bytes of memory for each 64 KiB cluster. The limit allows four.
+qemu-img needs two bytes of memory for each 64 KiB cluster. The limit allows four bytes per cluster.
 """
 _DETAIL_CHARACTERS = 120
 

@@ -51,8 +51,8 @@ async def copy_root_disk(
 ) -> bool:
     """Copy `source` to the root disk of `domain`, which is not defined yet.
 
-    If the root disk already exists, the copy counts as done, because the file gets its name only
-    once it is complete and durable. If the copy fails, any directory that this call created is
+    If the root disk already exists, the copy counts as done, because the copy is renamed into place
+    only once it is complete and durable. If the copy fails, any directory that this call created is
     removed.
 
     Raises FAILED_PRECONDITION if the source is missing or `inspect` rejects a disk,

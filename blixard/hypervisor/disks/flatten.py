@@ -34,7 +34,7 @@ _WORLD_READABLE = 0o004
 
 
 async def _ignore_progress(_done_bytes: int, _total_bytes: int) -> bool:
-    """Never abort the copy. The caller can still cancel it."""
+    """Always let the copy continue. Cancelling the calling task still ends the copy."""
     return True
 
 
@@ -50,16 +50,17 @@ async def flatten(
 ) -> bool:
     """Write a standalone image, qcow2 by default, to an empty file. Return False if cancelled.
 
-    The target is passed as a descriptor, so it may be an unnamed file that disappears with the
-    process. The source and its backing files are passed as descriptors too. qemu-img opens only
-    these files, each in an explicit format that is never probed.
+    The target is passed as a file descriptor, so the target may be an unlinked file that disappears
+    when the process exits. The source and its backing files are passed as descriptors too. qemu-img
+    opens only these files, each in an explicit format that is never probed.
 
     :param source: a disk that is not being written.
     :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
-    :param is_own_disk: True if the disk belongs to this node. The sandbox user then owns the disk
-        temporarily. If False, the disk keeps its owner, because a crash would leave another
-        program's file with the wrong owner. In that case qemu-img runs with the resource limits,
-        but not as the sandbox user.
+    :param is_own_disk: True if the disk belongs to this node. The unprivileged user that runs
+        qemu-img (the sandbox user) then owns the disk temporarily. If False, the disk belongs to
+        another program and keeps its owner, because a temporary change of owner would not be undone
+        after a crash. In that case qemu-img runs with the resource limits, but not as the sandbox
+        user.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.

@@ -30,8 +30,9 @@ def set_aside(
 ) -> OldDisks:
     """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
 
-    The VM's other files are kept if a disk is found in any of the `layouts`, because even a disk in
-    a pool needs files in the data directory, such as the UEFI variables.
+    If any of the `layouts` contains a disk, the VM's other files are kept too. Even a disk in a
+    storage pool needs files from the data directory, such as the UEFI variables. If no disk is
+    found, the other files are removed.
 
     :param layouts: the data directory and the local pools.
     :param volumes: the name of each volume, by UUID.

@@ -4,7 +4,7 @@ The backing format is always written into the overlay. Without the format, QEMU 
 the content of the base image. A guest could have written a qcow2 header into a raw image, and that
 header could make QEMU open any file on the host.
 
-qemu-img opens only the overlay, so this module checks the base itself.
+qemu-img is given only the overlay, so this module has to validate the base image.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ async def ensure_overlay(overlay: Overlay) -> bool:
     existing overlay holds guest data and is never replaced, even if it is smaller than requested.
 
     Raises FAILED_PRECONDITION if the base is missing, malformed or larger than the overlay, or if
-    an existing overlay is larger or has another base or base format. Raises RESOURCE_EXHAUSTED if
-    the disk is full, and UNAVAILABLE if qemu-img times out.
+    an existing overlay is larger than requested or has a different base image or base format.
+    Raises RESOURCE_EXHAUSTED if the disk is full, and UNAVAILABLE if qemu-img times out.
     """
     if await asyncio.to_thread(inspect_overlay, overlay):
         return False

@@ -1,4 +1,4 @@
-"""Provides a file that is written first and gets its name later. Every method blocks."""
+"""Provides a file that is linked into its directory after it is written. Every method blocks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, make_dir
 
 
 class PendingFile:
-    """A file that is unnamed until `publish`, and so disappears if the process exits first.
+    """An unlinked file (O_TMPFILE), which disappears if the process exits before `publish`.
 
     File systems without O_TMPFILE, such as NFS, get a file with a temporary name instead. Methods
     raise OSError.
@@ -41,7 +41,8 @@ class PendingFile:
             commit_partial(self.path)
             return
         with closing_fd(os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)) as directory:
-            # with a dir_fd Python calls linkat(2); link(2) would not follow the /proc link
+            # Pass a dir_fd so that Python calls linkat(2). link(2) would not follow the /proc
+            # symlink.
             os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
         sync_directory(self.path.parent)
 

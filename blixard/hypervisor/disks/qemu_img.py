@@ -1,4 +1,8 @@
-"""Runs qemu-img in a sandbox on a file that is passed by descriptor."""
+"""Runs qemu-img in a sandbox on a file that is passed as a file descriptor.
+
+The sandbox runs QEMU's tools with resource limits, and as an unprivileged user (the *sandbox
+user*).
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ docs/interop/qcow2.txt).
 """
 
 _COMMANDS_PER_RUN = 16
-"""Keeps a run of qemu-io within the limits for time and file growth."""
+"""Few enough commands that one run of qemu-io stays within its limits for time and file growth."""
 _MESSAGE_CHARACTERS = 500
 _LOCK_ERROR_TEXT = "Is another process using the image"
 
@@ -38,7 +42,7 @@ async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
 
     :param options: arguments for ``qemu-img create``. With a base image, include ``-u``, because
         the sandbox cannot reach the base.
-    :raises BlixardError: as `run_on_file`.
+    :raises BlixardError: the errors of `run_on_file`.
     :raises OSError: if the file cannot be created.
     """
     await in_thread(lambda: _make_empty(path))
@@ -68,7 +72,7 @@ async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
 async def resize_qcow2(path: Path, size_bytes: int) -> None:
     """Grow an image. Files that are named in the image's header are not opened.
 
-    :raises BlixardError: as `run_on_file`, and as `lend_to_sandbox`.
+    :raises BlixardError: the errors of `run_on_file` and `lend_to_sandbox`.
     """
     async with lend_to_sandbox(path, image_sandbox()) as fd:
         arguments = ("resize", "-q", qcow2_without_backing(fd), str(size_bytes))
@@ -78,7 +82,7 @@ async def resize_qcow2(path: Path, size_bytes: int) -> None:
 async def write_qcow2(path: Path, commands: list[str]) -> None:
     """Run qemu-io commands that write at most 16 MiB each, without opening backing files.
 
-    :raises BlixardError: as `run_on_file`, and as `lend_to_sandbox`.
+    :raises BlixardError: the errors of `run_on_file` and `lend_to_sandbox`.
     """
     async with lend_to_sandbox(path, image_sandbox()) as fd:
         for first in range(0, len(commands), _COMMANDS_PER_RUN):
@@ -95,7 +99,7 @@ async def write_qcow2(path: Path, commands: list[str]) -> None:
 async def rebase_qcow2(path: Path, base_path: str, base_format: str) -> None:
     """Update the path of the base image in an image's header, without opening the base.
 
-    Raises as `run_on_file`.
+    Raises the errors of `run_on_file`.
     """
     async with lend_to_sandbox(path, image_sandbox()) as fd:
         base = ("-u", "-F", base_format, "-b", base_path)
@@ -165,8 +169,8 @@ async def run_on_file(
 ) -> None:
     """Run qemu-img, or another `program` of QEMU, in the sandbox with one descriptor.
 
-    Raises FAILED_PRECONDITION when it fails or is not installed, RESOURCE_EXHAUSTED when the disk
-    is full, UNAVAILABLE when it did not finish in time or another process uses the file.
+    Raises FAILED_PRECONDITION if the program fails or is not installed, and RESOURCE_EXHAUSTED if
+    the disk is full. Raises UNAVAILABLE if the program times out or another process uses the file.
     """
     program, timeout_seconds = program or QEMU_IMG, TIMEOUT_SECONDS
     limits = Limits(

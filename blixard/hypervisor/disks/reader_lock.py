@@ -1,4 +1,8 @@
-"""Serializes the readers of a domain's disks, because a hypervisor serves only one at a time."""
+"""Serializes the readers of a domain's disks, because a hypervisor serves only one at a time.
+
+A reader, such as a backup, holds the lock for one *read session*. A waiting reader preempts that
+session once the session has used up its time slice.
+"""
 
 from __future__ import annotations
 

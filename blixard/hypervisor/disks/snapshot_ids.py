@@ -29,10 +29,10 @@ class _Entry(NamedTuple):
 
 
 def release_id(path: Path, name: str) -> None:
-    """Durably change the ID of a snapshot whose ID, but not whose name, equals `name`. Blocks.
+    """If a snapshot has the ID `name` but a different name, durably change that ID. Blocks.
 
     No process may have the file open. Only the first byte of the ID is replaced, which is atomic.
-    The new byte is a punctuation mark, with which no snapshot name begins.
+    The new byte is a punctuation mark, so the new ID cannot equal the name of any snapshot.
     """
     flags = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC
     with file_errors(f"changing {path}"), closing_fd(os.open(path, flags)) as fd:

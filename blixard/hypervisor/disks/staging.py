@@ -92,7 +92,7 @@ class Staging:
 
 
 def find_stale(vms: Path) -> list[Staging]:
-    """Return staging directories that are incomplete or old. Some may still be written to."""
+    """Return staging directories that are incomplete or old. A restore may still be using some."""
     stale = []
     for path in vms.glob(f"{_PREFIX}*"):
         try:

@@ -1,8 +1,9 @@
 """Implements `blixard.hypervisor.contract.changes` in the fake backend.
 
-`split_changes` stores the unchanging copy of each disk at the path of the disk's overlay. The
-disk's own path must stay writable, because tests write there to simulate a guest. A rollback point
-is an empty record in the disk's write log.
+`split_changes` must provide a file with each disk's content at the time of the split. The libvirt
+backend redirects later writes to an overlay. This backend instead copies the disk to the overlay's
+path, because tests keep writing to the disk's own path to simulate a guest. A rollback point is an
+empty record in the disk's write log.
 """
 
 from __future__ import annotations

@@ -157,7 +157,7 @@ def truncate_torn_record(path: Path | str) -> None:
 
 
 def truncate_after_empty_record(path: Path | str) -> None:
-    """Drop the writes that follow the last write of zero bytes."""
+    """Drop the writes that follow the last zero-length record, which marks a rollback point."""
     record = _RECORD.pack(_MAGIC, 0, 0, True)
     if (position := Path(path).read_bytes().rfind(record)) < 0:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{path} has no rollback point")

@@ -25,7 +25,8 @@ class SimulatedProcesses:
         self._killed: set[str] = set()
 
     def find(self, uuids: Collection[str]) -> list[GuestProcess]:
-        # A guest that the guard no longer asks about may have been started again.
+        # Forget a killed guest once the guard stops asking about it, because the guest may then be
+        # started again.
         self._killed.intersection_update(uuids)
         return [
             GuestProcess(uuid, 0, 0, self._state(uuid))
@@ -71,7 +72,7 @@ class SimulatedWatchdog:
 
 
 class SimulatedGuard(GuardFiles):
-    """Guard files whose guard does one check whenever the daemon uses the files."""
+    """The guard's message files. Writing instructions or reading the status runs the guard."""
 
     def __init__(self, run_dir: Path, boot_id: str, clock: Callable[[], float]) -> None:
         super().__init__(run_dir, boot_id)

@@ -3,9 +3,9 @@
 The target backend registers itself under the path of the migration's control socket, and the source
 looks it up there. No socket is connected. Each stage is a fault injection point, such as
 ``send:disks``. At ``send:answered``, the target has the complete guest but the source does not know
-that yet. At ``send:teardown``, the source has reported that the guest has left. After an earlier
-failure, ``Faults.state_after_failed_migration`` decides the guest's state on the
-source.
+that yet. At ``send:teardown``, the source has reported that the guest has left. If a failure is
+injected at an earlier stage, ``Faults.state_after_failed_migration`` decides the guest's state on
+the source.
 """
 
 from __future__ import annotations
@@ -346,7 +346,7 @@ async def _wait(task: asyncio.Task[bool]) -> None:
 
 
 def _transfer_disks(record: DomainRecord, target: Domain) -> DomainRecord:
-    """Send the disks, or only their changes if they are split. Return the record to store."""
+    """Send the disks, or after `split_changes` only their changes. Return the record to store."""
     files = VmFiles(Path(record.domain.directory))
     variables = files.uefi_variables(secure_boot=record.domain.secure_boot)
     for path in filter(Path.exists, (variables, files.tpm_state, *files.snapshot_states())):

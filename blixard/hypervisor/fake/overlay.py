@@ -30,7 +30,8 @@ def is_placeholder(overlay: Overlay) -> bool:
         return False
     size = placeholder_bytes(path)
     base = _first_line(path).partition(" bytes on ")[2]
-    # Fake nodes share one host, so their image directories differ.
+    # For a disk on shared storage, compare only the base image's file name. Fake nodes run on the
+    # same host, so each node keeps its images in a different directory.
     if is_shared(path) and Path(base).name == Path(overlay.base_path).name:
         base = overlay.base_path
     for field, actual, expected in (

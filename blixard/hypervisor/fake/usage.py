@@ -14,7 +14,7 @@ from blixard.hypervisor.fake.store import DomainRecord
 from blixard.model.volume import MIB
 
 GUESTS_MAX = 250
-"""The number of guests that report usage, which is about the most that a real host runs.
+"""The maximum number of guests that report usage. A real host rarely runs more guests.
 
 A test with thousands of fake guests on one node would otherwise write a gigabyte of history files.
 """

@@ -1,8 +1,9 @@
 """Records where a boot began in the serial log, in a way that survives rotation. Blocking.
 
-An offset alone is meaningless once rotation has renamed the log. The log therefore gets a hard
-link, ``console.log-boot-OFFSET``, until the next boot. Readers find the right log file by comparing
-inodes with that link. The link also keeps the inode number from being reused.
+An offset alone is meaningless once rotation has renamed the log. At each boot, the current log file
+therefore gets a hard link named ``console.log-boot-OFFSET``, which is kept until the next boot.
+Readers find the right log file by comparing inodes with that link. The link also keeps the inode
+number from being reused.
 """
 
 from __future__ import annotations

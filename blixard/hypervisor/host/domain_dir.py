@@ -65,8 +65,9 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         await asyncio.to_thread(_prepare_pool, domain)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
-        # Check `must_exist` only after `make_overlay` has run. An earlier check would miss a disk
-        # that is removed in between.
+        # Check `must_exist` only after `make_overlay` has run. If the check came first, the disk
+        # could be removed right after the check, and `make_overlay` would replace it with an empty
+        # disk.
         if domain.overlay.must_exist:
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.overlay.is_streamed:
@@ -90,8 +91,8 @@ def _prepare_pool(domain: Domain) -> None:
 def incoming_domain(domain: Domain) -> Domain:
     """Remove the old disks of a migrating domain from this host. Blocks.
 
-    Shared disks are in use on the source. These disks are kept, and must exist. If the root disk is
-    shared, the returned domain has `must_exist` set.
+    Disks on shared storage are kept, because the migration's source is using them. These disks must
+    exist. If the root disk is shared, the returned domain has `must_exist` set.
     """
     for path in domain.disk_paths:
         if not is_shared(path):

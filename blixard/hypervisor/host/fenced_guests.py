@@ -1,8 +1,9 @@
 """Keeps a backend from calling the hypervisor for guests that the guard has frozen.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. A
-frozen QEMU process does not answer. Each call for such a guest would occupy one of the backend's
-threads and one of libvirtd's workers, until none is left for the other guests.
+frozen QEMU process does not answer. If calls for such a guest were allowed, each call would occupy
+one of the backend's threads and one of libvirtd's workers, until none was left for the other
+guests.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ PRIVATE_MODE = 0o600
 PARTIAL_SUFFIX = ".partial"
 
 MEDIA_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
-"""How disks and file systems report that stored data is damaged."""
+"""The errno values with which disks and file systems report that stored data is damaged."""
 _EXHAUSTION_ERRORS = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 )

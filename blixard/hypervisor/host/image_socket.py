@@ -1,8 +1,12 @@
 """Names and removes the Unix socket from which a guest's QEMU reads a streamed image.
 
-libvirt adds no rule for a disk's NBD socket to the guest's AppArmor profile. The path therefore
-matches the rule that `blixard.hypervisor.host.migration_sockets` uses, and does not exceed the
-length of that module's paths.
+A streamed image is a base image that QEMU reads over NBD while the node is still fetching the
+image.
+
+libvirt adds no rule for a disk's NBD socket to the guest's AppArmor profile. The socket is
+therefore named like a migration socket, which every profile allows; see
+`blixard.hypervisor.host.migration_sockets`. The path is no longer than a migration socket's path,
+and so stays within the length limit of Unix sockets.
 """
 
 from __future__ import annotations

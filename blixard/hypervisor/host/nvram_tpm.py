@@ -51,8 +51,8 @@ def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
 def copy_variables(source: VmFiles, clone: Domain, snapshot: str = "") -> None:
     """Copy the UEFI boot entries and keys from the files in `source` to a clone.
 
-    :param snapshot: copy the entries and keys from this snapshot instead, if the snapshot has the
-    same secure boot setting as the clone.
+    :param snapshot: the snapshot to copy the entries and keys from. If the snapshot and the clone
+        have different secure boot settings, the current files are used instead.
     """
     file = source.uefi_variables(secure_boot=clone.secure_boot)
     saved = load_for_snapshot(source, snapshot) if snapshot else None

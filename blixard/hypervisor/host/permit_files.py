@@ -55,7 +55,7 @@ class PermitFiles:
         return self._epochs
 
     def open(self) -> None:
-        """Load the permits granted since the host booted. Delete all other files and tickets."""
+        """Load the permits granted since the host booted. Delete tickets and any other file."""
         with _translate_write_errors(self._directory):
             self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._directory.iterdir():

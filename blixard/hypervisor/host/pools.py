@@ -1,6 +1,6 @@
 """Prepares and examines the directory of a storage pool on this host.
 
-Every function blocks, for as long as the mount hangs, and may raise OSError. See
+Every function blocks and may raise OSError. If the mount hangs, the function hangs too. See
 `blixard.hypervisor.host.layout` for the files.
 
 A node's token is a random ID, which the node writes into the pool as the name of a file. A node
@@ -29,7 +29,8 @@ def attach(
 ) -> None:
     """Write this node's token into a pool, and check that the pool can hold disks.
 
-    :param may_create: whether to create `root`. Only the first node of a shared pool may do so.
+    :param may_create: whether to create `root`. In a pool that several nodes share, only the first
+        node to attach may do so.
     :param images: the directory of the base images that root disks on this node refer to.
     :raises BlixardError: with the reason and the remedy, if the directory is unsuitable.
     """
@@ -63,7 +64,8 @@ def measure(root: Path, node: str, token: str) -> tuple[int, int]:
     No file is opened, because closing a file on a hung mount can block other threads that start a
     process. NFS never answers statvfs from its cache, so a hung server is always noticed.
 
-    :raises BlixardError: if the pool is not mounted, or is read-only.
+    :raises BlixardError: if the pool is not mounted.
+    :raises OSError: EROFS if the pool is read-only.
     """
     try:
         stats = os.statvfs(root)
@@ -77,7 +79,7 @@ def measure(root: Path, node: str, token: str) -> tuple[int, int]:
 
 
 def find_tokens(root: Path, tokens: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the given `tokens` of other nodes whose files exist in the pool."""
+    """Return those of the other nodes' `tokens` for which the pool has a token file."""
     return tuple(token for node, token in tokens.items() if _token_file(root, node, token).exists())
 
 
@@ -96,7 +98,8 @@ def _check_shareable(root: Path, token_file: Path, images: str) -> None:
     # the guest cannot see them.
     if not supports_direct_io(token_file):
         raise _unusable("a shared pool needs a file system that supports O_DIRECT")
-    # Test that chown works, because QEMU's user and the sandbox user must be able to own disks.
+    # Test that chown works, because QEMU's user and the unprivileged user that runs qemu-img must
+    # be able to own disks.
     if os.geteuid() == 0:
         os.chown(token_file, _OTHER_UID, -1)
     note = root / "images.note"

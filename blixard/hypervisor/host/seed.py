@@ -68,7 +68,7 @@ def build_seed(seed: Seed) -> bytes:
 
 
 def blank_timestamps(image: bytes) -> bytes:
-    """Return the image with the timestamps in its descriptors and root directories blanked.
+    """Return the image with blank timestamps in its volume descriptors and root directories.
 
     Only for an image without sub-directories and without system-use fields.
     """

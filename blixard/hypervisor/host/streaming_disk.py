@@ -1,5 +1,8 @@
 """Manages the files of a root disk whose base image is streamed. Blocking; raises OSError.
 
+A VM *streams* its base image if the guest reads the image over NBD while the node is still fetching
+the image. Once the image has arrived, the root disk switches to the local copy.
+
 libvirt can change a running guest's base image only by copying the overlay to another path. A
 streaming guest therefore runs on `VmFiles.streaming_disk`, so that the copy ends up at
 `VmFiles.disk`, the path that every other domain uses. Until the copy begins, both paths are hard

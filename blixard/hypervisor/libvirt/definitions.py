@@ -1,10 +1,10 @@
 """Reads domain definitions and metadata without waiting for the guest.
 
-libvirt returns a domain's state and metadata even if QEMU hangs. That includes the *mark*, the
-metadata element in which Blixard records the domain's owner and revision. The full XML is
-different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's call
-is waiting for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise uses a
-cached copy, so that a hung QEMU never blocks the observation of any domain.
+libvirt returns a domain's state and metadata even if QEMU hangs. The metadata includes the *mark*,
+the element in which Blixard records the domain's owner and revision. The full XML is different: in
+libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's call is waiting
+for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise uses a cached
+copy, so that a hung QEMU never blocks the observation of any domain.
 """
 
 from __future__ import annotations
@@ -58,14 +58,14 @@ def query_mark(domain: Any, *, live: bool = False) -> DomainMark | None:
     """Return the mark of the persistent or live definition; None if there is no mark.
 
     A guest that was undefined while running has no persistent definition, so the mark of its live
-    definition is returned in both cases.
+    definition is returned regardless of `live`.
     """
     attributes = _read_metadata(domain, NAMESPACE, live=live)
     return None if attributes is None else parse_mark(attributes)
 
 
 def recorded_revert(domain: Any) -> int:
-    """Return the revert request number in the persistent definition; 0 if there is none."""
+    """Return the number of the pending snapshot revert in the persistent definition, or 0."""
     attributes = _read_metadata(domain, REVERT_NAMESPACE, live=False)
     return 0 if attributes is None else parse_number(attributes.get("order", ""))
 

@@ -141,7 +141,8 @@ def _can_use_direct_io(domain: Domain) -> bool:
     overlay, base = Path(domain.overlay.path), Path(domain.overlay.base_path)
     if not domain.overlay.is_streamed:
         return supports_direct_io(overlay, base, *existing)
-    # The guest keeps its cache mode when it switches to the base image, which does not exist yet.
-    # Test another file on that file system instead.
+    # The base image is still being fetched, so its file does not exist yet. The guest will later
+    # switch to that file without changing its cache mode, so test a temporary file on the same file
+    # system.
     with tempfile.TemporaryFile(dir=next(filter(Path.exists, base.parents))) as probe:
         return supports_direct_io(overlay, Path(f"/proc/self/fd/{probe.fileno()}"), *existing)

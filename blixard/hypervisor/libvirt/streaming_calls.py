@@ -1,4 +1,8 @@
-"""Implements the libvirt backend's calls for a root disk whose base image is streamed."""
+"""Implements the libvirt backend's calls for a root disk whose base image is streamed.
+
+A VM *streams* its base image if the guest reads the image over NBD while the node is still fetching
+the image.
+"""
 
 from __future__ import annotations
 

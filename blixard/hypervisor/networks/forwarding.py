@@ -23,7 +23,7 @@ from blixard.model.forward import Forward
 CONNECTIONS_MAX = 256
 """Maximum concurrent connections through one port."""
 ALL_CONNECTIONS_MAX = 4096
-"""Maximum connections through all ports, so that the daemon keeps descriptors for other work."""
+"""Maximum connections through all ports, which leaves file descriptors for other work."""
 CONNECT_SECONDS = 10.0
 
 _BUFFER_BYTES = 64 * 1024

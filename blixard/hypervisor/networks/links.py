@@ -1,5 +1,8 @@
 """Connects the bridge of a cluster network to the other hosts. Every function blocks.
 
+A cluster network is a guest network that is defined for all nodes in the replicated state, such as
+a VLAN or a VXLAN.
+
 Guests connect to the network's own bridge, ``bxnNUMBER``, which the caller has created. That bridge
 has one more port:
 
@@ -119,8 +122,9 @@ def connect_vlans(record: NetworkRecord) -> None:
     try:
         host_bridge = _host_bridge(spec)
     except BlixardError:
-        # Disconnect the network, because the host's bridge may have stopped filtering VLANs. A
-        # trunk would then carry all VLANs.
+        # Disconnect the network, because the error may mean that the host's bridge no longer
+        # filters VLANs. If a trunk stayed connected to such a bridge, the guests could reach all
+        # VLANs.
         disconnect(number)
         raise
     link = _link(outer)
@@ -129,8 +133,8 @@ def connect_vlans(record: NetworkRecord) -> None:
     if not is_complete:
         disconnect(number)
         mtu = ("mtu", str(host_bridge["mtu"]))
-        # Use a high MAC address, so that the host's bridge keeps its own. A bridge without a fixed
-        # MAC address takes the lowest address among its ports.
+        # Use a high MAC address, so that the host's bridge keeps its current MAC address. A bridge
+        # without a fixed MAC address takes the lowest address among its ports.
         mac = "fe:ff:" + number.to_bytes(4, "big").hex(":")
         run(
             *("ip", "link", "add", "name", outer, "address", mac, *mtu, "master", spec.bridge),

@@ -76,7 +76,7 @@ def from_tunnel() -> str:
 
 
 def to_tunnel(subnet: str) -> str:
-    """Return the filter that keeps the host's own frames local.
+    """Return the filter that keeps the host's own frames out of the VXLAN tunnel.
 
     All hosts have the same address on the network, and each host answers only its own guests.
     """

@@ -30,8 +30,9 @@ class FilteredNic(NamedTuple):
 class Policy(msgspec.Struct, frozen=True, kw_only=True):
     """The security groups as one node sees them.
 
-    :param nics: the filtered interfaces on all nodes, by MAC address. A guest can still run on a
-        host after its VM has failed over to another node.
+    :param nics: the filtered interfaces on all nodes, by MAC address. The interfaces of other
+        nodes' VMs are included, because a guest can still run on this host after its VM has failed
+        over to another node.
     :param labelled: for each tenant and label that a rule names, the MAC addresses of the VMs.
     :param filtered_vms: the UUIDs of the VMs that are in groups.
     :param local_vms: the part of `filtered_vms` that is on this node, or migrates to this node.
@@ -94,7 +95,10 @@ class Enforcer:
             self.sync()
 
     def check_nics(self, uuid: str, has_tap_by_mac: Mapping[str, bool]) -> None:
-        """Refuse to run an older definition with a NIC that the VM's groups cannot filter."""
+        """Raise FAILED_PRECONDITION if the VM's security groups cannot filter one of the NICs.
+
+        That can happen if the guest resumes with an older definition, as from a snapshot.
+        """
         policy = self.policy()
         for mac, has_tap in has_tap_by_mac.items() if uuid in policy.filtered_vms else ():
             if not (has_tap and mac in policy.nics and policy.nics[mac].uuid == uuid):

@@ -1,4 +1,8 @@
-"""Lists the networks that a node offers to guests, and the bridge behind each network."""
+"""Lists the networks that a node offers to guests, and the bridge behind each network.
+
+A cluster network is a guest network that is defined for all nodes in the replicated state, such as
+a VLAN or a VXLAN.
+"""
 
 from __future__ import annotations
 

@@ -37,7 +37,8 @@ async def run_command(
     """Implement GuestAgentBackend.run_in_guest. `token` makes the temporary file names unique."""
     process = _GuestProcess(session, command, f"/tmp/.blixard-{token}")  # noqa: S108 - a guest path
     try:
-        # Defer cancellation: without the pid, the command could not be killed.
+        # Defer cancellation until the agent has returned the pid, which is needed to kill the
+        # command.
         await run_uninterrupted(process.start())
         async with aclosing(process.output()) as outputs:
             async for output in outputs:

@@ -7,9 +7,9 @@ the first word of the script's standard output names the cause.
 
 from __future__ import annotations
 
-# Output goes to files, which are read while the command runs. The agent would return captured
-# output in one message at the end, and a message above libvirt's size limit breaks the connection
-# to the agent. $1: the directory to create.
+# Output goes to files, which are read while the command runs. If the agent captured the output
+# instead, it would return all output in one message at the end, and a message above libvirt's size
+# limit breaks the connection to the agent. $1: the directory to create.
 CREATE_STDIO_FILES = r"""
 umask 077
 mkdir "$1" && : >"$1/in" && : >"$1/out" && : >"$1/err"

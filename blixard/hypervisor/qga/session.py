@@ -27,7 +27,7 @@ is full, it resends the message from the start (seen with 9.0).
 """
 
 PIECE_BYTES = 48 * 1024
-"""File bytes per message. Base64 adds a third."""
+"""The number of a file's bytes in one message. Base64 makes the message a third larger."""
 
 THAW_SECONDS = 30.0
 """How long a command waits while the guest's file systems are frozen, as for a checkpoint."""

@@ -1,8 +1,8 @@
 """Loads a policy into the host's nftables ruleset.
 
 While a host has a VM that is in a security group, every tap device of libvirt is blocked until this
-module has classified the device. A guest therefore cannot run unfiltered, regardless of how its
-device was created.
+module has determined whether the device must be filtered. A guest therefore cannot run unfiltered,
+regardless of how its device was created.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from blixard.model.errors import BlixardError
 _log = structlog.get_logger(__name__)
 
 RESUME_SECONDS = 300
-"""How long a guest may continue TCP connections that this host has not recorded.
+"""How long a guest may continue TCP connections that this host's filters are not tracking.
 
 For example, the guest may have opened the connections before a live migration.
 """
@@ -82,9 +82,10 @@ class NftablesEnforcer(Enforcer):
             return len(filtered)
 
     def close(self) -> None:
-        """Remove the table of `guard_script`, which also happens when the process exits.
+        """Remove the fallback table that blocks guests while the main table is missing.
 
-        The filters in the main table stay in force.
+        The kernel also removes that table when this process exits. The filters in the main table
+        stay in force.
         """
         if self._guard is not None:
             self._guard.close()
@@ -111,7 +112,8 @@ class NftablesEnforcer(Enforcer):
     def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
         """Disconnect the filtered guests that have no VM record, and return their devices.
 
-        After a restore of an older cluster state, the rules of such a guest are unknown.
+        Such a guest can exist after an older cluster state was restored. Its rules are then
+        unknown.
         """
         orphans = {i: tap for i, tap in taps.items() if tap.owner and not self.has_vm(tap.owner)}
         for index, tap in orphans.items():
@@ -151,7 +153,7 @@ class NftablesEnforcer(Enforcer):
         previous, self._filtered = self._filtered, {}
         listing = run("nft", "--terse", "list", "table", "bridge", TABLE, check=False)
         if listing and not (self._is_confirmed or self._guard):
-            return  # see `confirm`
+            return  # keep an earlier process's table until a quorum has confirmed the state
         self._filtered = previous if listing else {}
         now = time.monotonic()
         deadlines = self._resume_deadlines(filtered, now, has_records=bool(listing))
@@ -175,7 +177,7 @@ class NftablesEnforcer(Enforcer):
     def _resume_deadlines(
         self, filtered: Mapping[int, FilteredNic], now: float, *, has_records: bool
     ) -> dict[int, float]:
-        """Return until when each device may continue TCP connections that have no record."""
+        """Return until when each device may continue TCP connections that are not tracked."""
         deadlines = {}
         for index, nic in filtered.items():
             deadline = self._resume_until.get(index, 0.0)

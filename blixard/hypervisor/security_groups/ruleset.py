@@ -6,7 +6,8 @@ A frame passes these chains, once as ``egress`` from a guest and once as ``ingre
 2. A ``profile`` chain, which all VMs with the same groups share.
 3. The tenant's ``known`` chain, which accepts the replies of recorded connections.
 4. The ``group`` chains. A matching rule leads to the tenant's ``allow`` chain, which records the
-   connection. Only replies skip the rules, so removing a rule ends the rule's connections.
+   connection. Only replies skip these chains. Every packet from the side that opened a connection
+   must match a rule, so removing a rule ends the connections that the rule allowed.
 
 Connections are recorded in dynamic sets, because not every kernel has conntrack for bridges.
 """
@@ -272,8 +273,8 @@ class Ruleset:
 def guard_script(unfiltered: Collection[int]) -> str:
     """Return the table that blocks the filtered guests while the main table is missing.
 
-    The flag ``owner`` exempts a table from ``nft flush ruleset``, and removes the table when its
-    process exits.
+    The table has the nftables flag ``owner``, and so survives ``nft flush ruleset``. The kernel
+    removes the table when the process that created it exits.
     """
     table = f"bridge {GUARD_TABLE}"
     lines = [f"table {table} {{ flags owner; }}", f"delete table {table}"]

@@ -28,7 +28,7 @@ class NftSession:
     def run(self, script: str) -> None:
         """Run the commands as one transaction. Blocks.
 
-        :raises BlixardError: FAILED_PRECONDITION.
+        :raises BlixardError: FAILED_PRECONDITION if nftables rejects the commands.
         """
         if self._library.nft_run_cmd_from_buffer(self._context, script.encode()):
             reason = self._library.nft_ctx_get_error_buffer(self._context).decode(errors="replace")

@@ -1,8 +1,8 @@
 """Activates the disks of a paused guest without letting the guest run.
 
-QEMU keeps a guest's disks inactive from a migration until the guest is resumed: on the target, and
-on the source if the migration fails at its very end. QEMU 7.2 aborts if it is asked to migrate or
-to change an inactive disk.
+After a migration, QEMU keeps a guest's disks inactive until the guest is resumed. This happens on
+the target, and also on the source if the migration fails at its very end. QEMU 7.2 aborts if it is
+asked to migrate or to change an inactive disk.
 """
 
 from __future__ import annotations

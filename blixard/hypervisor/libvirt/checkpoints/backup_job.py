@@ -136,8 +136,9 @@ def begin(
 ) -> FreezeResult:
     """Start copying disks, given by target name, into new standalone files.
 
-    The guest is thawed before this returns if its agent responds, and otherwise by `clean_up`.
-    Raises CONFLICT if the guest has stopped or restarted since it was inspected.
+    If the guest agent responds, the guest's file systems are thawed before this function returns.
+    Otherwise `clean_up` thaws them later. Raises CONFLICT if the guest has stopped or restarted
+    since it was inspected.
     """
     domain = _require_running(connect, uuid, owner, domain_id)
     return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
@@ -287,8 +288,9 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
             pull_job.tear_down(
                 domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory)
             )
-            # A full scratch file may have paused the guest, so resume a guest that was running
-            # before the job. If the guest's own disk is full instead, the guest pauses again.
+            # The job copies overwritten blocks to scratch files. If their file system filled up,
+            # QEMU may have paused the guest. Resume the guest if it was running before the job. If
+            # the guest's own disk is full instead, the guest pauses again.
             if _read_cleanup_flag(domain, "ran") and domain.state() == _PAUSED_BY_IO_ERROR:
                 domain.resume()
             if not frozen:

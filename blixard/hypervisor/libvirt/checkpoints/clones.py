@@ -41,7 +41,8 @@ class DiskCloner:
     of that domain.
 
     :param serial: the per-domain locks. A stopped source stays locked during the copy, so a start
-        waits. A running source is locked only while it is frozen, and can be stopped afterwards.
+        waits. A running source is locked only while its file systems are frozen, and can be stopped
+        during the rest of the copy.
     """
 
     def __init__(

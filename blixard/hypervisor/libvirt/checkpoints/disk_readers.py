@@ -61,7 +61,8 @@ class NbdReader:
         elif self._status_connection is not None:
             runs = await self._status_connection.block_status(0, size)
             await self._status_connection.close()
-            # The value 1 is both a bitmap's dirty flag and the allocation depth of the top file.
+            # One test serves both NBD metadata contexts. For a dirty bitmap, 1 means dirty. For the
+            # allocation depth, 1 means that the block is in the top file and not in a backing file.
             marked = extents.merge(
                 Extent(offset, count) for offset, count, flags in runs if flags == 1
             )
@@ -127,7 +128,7 @@ def find_unchanged_files(
 
 
 def is_unchanged(directory: Path, path: str, since: str) -> bool:
-    """Return whether `find_unchanged_files` would find this file, but record nothing. Blocks."""
+    """Check one file like `find_unchanged_files`, but without recording anything. Blocks."""
     file = directory / STAMP_FILE
     with file_errors(f"reading {file}"):
         recorded = json.loads(file.read_bytes()) if file.exists() else {}

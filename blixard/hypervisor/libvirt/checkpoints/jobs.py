@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 
 class BackupJobs:
-    """Allows one backup job per domain, and ensures that no guest stays frozen.
+    """Allows one backup job per domain, and ensures that no guest's file systems stay frozen.
 
     `serial` has one lock per domain. `directory` is the path of libvirtd's ``/var/lib/libvirt`` in
     this process.
@@ -125,7 +125,7 @@ class BackupJobs:
         try:
             return await self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True)
         except BlixardError:
-            # The lock refuses all work for a guest that is frozen for fencing.
+            # `serial` refuses all work for a guest whose QEMU process is stopped for fencing.
             return False
 
     async def _try_clean_up(self, uuid: str) -> bool:

@@ -1,9 +1,10 @@
 """Exports a running guest's disks over NBD as they were at a checkpoint.
 
 The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
-the guest overwrites it, and exports that file backed by the disk. Blixard sends the QMP commands
-itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. If a function
-takes a ``virConnect`` or a ``virDomain``, it blocks and may raise libvirtError.
+the guest overwrites it, and exports the scratch file with the disk as its backing file. Blixard
+sends the QMP commands itself, through libvirt; docs/development/decisions/062-checkpoints.md
+explains why. If a function takes a ``virConnect`` or a ``virDomain``, it blocks and may raise
+libvirtError.
 
 Source: QEMU, docs/interop/bitmaps.rst and live-block-operations.rst.
 """
@@ -30,7 +31,7 @@ from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.model.errors import BlixardError, Code
 
 CHANGES_BITMAP = "changes"
-"""The name of the bitmap on an incremental disk's export."""
+"""The name under which the dirty bitmap is exported for a disk that is read incrementally."""
 OVERLAY_EXPORT = "overlay"
 """The name of the export that reports which blocks the root disk's overlay has allocated.
 
@@ -171,8 +172,8 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
 
     Raises UNAVAILABLE if the job does not stop.
     """
-    # Stop the NBD server before cancelling the jobs. Without the jobs, the server would return data
-    # that the guest wrote after the checkpoint.
+    # Stop the NBD server before cancelling the jobs. If the server outlived the jobs, it would
+    # return data that the guest wrote after the checkpoint.
     job_ids = {
         job["id"] for job in qmp_command(domain, "query-jobs") if job["id"].startswith(_NAME_PREFIX)
     }

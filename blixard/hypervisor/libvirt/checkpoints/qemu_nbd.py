@@ -1,8 +1,9 @@
 """Runs qemu-nbd to read and write disks while no guest is using them.
 
-qemu-nbd runs in the same sandbox as qemu-img. This process creates the listening socket, connects
-to it, and unlinks it before qemu-nbd starts. No other process can therefore connect. qemu-nbd exits
-when its last connection closes, so it does not outlive this process.
+Like qemu-img, qemu-nbd runs with resource limits and as an unprivileged user (the *sandbox user*).
+This process creates the listening socket, connects to it, and unlinks it before qemu-nbd starts. No
+other process can therefore connect. qemu-nbd exits when its last connection closes, so it does not
+outlive this process.
 """
 
 from __future__ import annotations
@@ -164,8 +165,8 @@ def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]
     listener = socket.socket(socket.AF_UNIX)
     with (
         tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory,
-        # Bind through a descriptor, because socket paths have a low length limit and TMPDIR may be
-        # long.
+        # Bind through the directory's file descriptor, because socket paths have a low length limit
+        # and TMPDIR may be long.
         closing_fd(os.open(directory, os.O_RDONLY | os.O_CLOEXEC)) as fd,
     ):
         listener.bind(f"/proc/self/fd/{fd}/door")

@@ -38,7 +38,7 @@ async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = ""
 
 
 def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
-    """Run a qemu-io command through the guest's device, because only that device may write."""
+    """Run a qemu-io command on the guest's disk device, the only writer that QEMU permits."""
     domain = require_managed(connect, uuid, owner)
     for block in qmp_command(domain, "query-block"):
         if block.get("inserted", {}).get("node-name") == node:

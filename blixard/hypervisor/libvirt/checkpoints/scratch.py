@@ -21,7 +21,7 @@ from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.model.errors import BlixardError, Code
 
 FREE_BYTES_MIN = 1 << 30
-"""The space that must stay free. On a small file system, a quarter of its size is enough.
+"""The space that must stay free, capped at a quarter of the file system's size.
 
 The scratch files are usually on the root file system, which the system journal and the Raft log
 need too.
@@ -68,7 +68,7 @@ async def wait_until_full(directory: Path, stop: asyncio.Event) -> bool:
 
 
 async def _create_file(path: Path, size_bytes: int) -> None:
-    """Create a scratch file, and access it only through its descriptor.
+    """Create a scratch file, and access it only through its file descriptor.
 
     QEMU can write to the directory, so a compromised QEMU could replace the path with a link.
     """

@@ -118,7 +118,7 @@ class CheckpointExports:
         return await self._serial.run(uuid, check(), cancellable=True)
 
     async def before_disk_change(self, uuid: str, reason: str) -> None:
-        """End readers and drop inconsistent bitmaps before disks are migrated or grown.
+        """End read sessions and drop inconsistent bitmaps before disks are migrated or grown.
 
         The caller must hold the domain's lock in `serial`. So must the callers of `before_revert`,
         `release_files` and `before_volume_change`.
@@ -134,7 +134,8 @@ class CheckpointExports:
         """Drop all checkpoint bitmaps, because they do not record a revert's changes.
 
         The root disk's bitmaps are dropped first, because a volume's bitmap is used only if the
-        root disk has the same one. An interruption therefore leaves no stale bitmap in use.
+        root disk has a bitmap of the same name. An interruption therefore leaves no stale bitmap in
+        use.
         """
         query = partial(bitmaps.files_in_snapshot, uuid=uuid, owner=self._owner, snapshot=snapshot)
         reverted_paths = await self._guest_pool.call(
@@ -222,7 +223,8 @@ class CheckpointExports:
                 freeze_result, readers = await self._export_running(
                     uuid, domain_disks, name, since, selections, hold, quiesce=quiesce
                 )
-                # Drop the old bitmaps only now, so that a failed export leaves the chain intact.
+                # Drop the old bitmaps only now, after the export has started, so that a failed
+                # export leaves the chain intact.
                 await self._drop_bitmaps(uuid, is_outdated)
             state = await asyncio.to_thread(self.read_boot_state, uuid, domain_disks)
         except BaseException:

@@ -140,7 +140,8 @@ def _error_code(error: libvirt.libvirtError, message: str) -> Code:
     if any(text in message for text in _EXHAUSTION_TEXTS):
         return Code.RESOURCE_EXHAUSTED
     if _LOCK_ERROR_TEXT in message:
-        # After a host has lost power, an NFS server keeps that host's locks for a while.
+        # A locked disk image is a retryable error, because an NFS server keeps the locks of a host
+        # for a while after that host has lost power.
         return Code.UNAVAILABLE
     code = _CODES.get(number)
     if code is not None:

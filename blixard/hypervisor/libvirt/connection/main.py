@@ -35,7 +35,7 @@ CALL_TIMEOUT_SECONDS = 30.0
 # threads are waiting on.
 KEEPALIVE_SECONDS = 0
 KEEPALIVE_COUNT = 3
-# Start events of a guest that resumes from saved memory.
+# The lifecycle events that libvirt sends when a guest starts from saved memory.
 _RESTORED_EVENTS = {
     libvirt.VIR_DOMAIN_EVENT_STARTED_RESTORED,
     libvirt.VIR_DOMAIN_EVENT_STARTED_FROM_SNAPSHOT,

@@ -1,9 +1,10 @@
 """Switches a root disk from a streamed base image to the local file.
 
-An active guest's overlay is copied onto the local base with libvirt's block copy, and the guest
-then *pivots* to the copy. The guest is paused from before the pivot until the switch is committed
-(see `blixard.hypervisor.host.streaming_disk`). Both files are equal during that pause, so a crash
-at any point loses no write.
+A streamed base image is read over NBD while the node is still fetching the image. For an active
+guest, libvirt's block copy writes the overlay's data to a new overlay that is backed by the local
+file. The guest then *pivots* to that copy. The guest is paused from before the pivot until the
+switch is committed (see `blixard.hypervisor.host.streaming_disk`). Both files are equal during that
+pause, so a crash at any point loses no write.
 
 Every function blocks and may raise libvirtError or OSError.
 """
@@ -66,7 +67,7 @@ class BaseSwitch:
         )
 
     def start_copy(self, connect: Any) -> None:
-        """Start copying the overlay into the empty overlay at its final path."""
+        """Start copying the guest's overlay into the empty overlay at the disk's final path."""
         domain = self._domain(connect)
         if domain.snapshotNum():
             raise BlixardError(
@@ -117,8 +118,9 @@ class BaseSwitch:
         domain = self._domain(connect)
         flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
         definition = from_xml(domain.XMLDesc(flags))
-        # libvirt rewrites the persistent definition at a pivot. If the definition of an inactive
-        # domain still refers to the streamed image, the guest has therefore never run on the copy.
+        # libvirt rewrites the persistent definition at a pivot. So if an inactive domain's
+        # definition still refers to the streamed image, the guest has never run on the copy, and
+        # the copy is discarded.
         if root_disk.is_streamed(definition):
             if not domain.isActive():
                 streaming_disk.discard_copy(self._files)

@@ -26,7 +26,8 @@ from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.model.errors import BlixardError, Code
 
 # The flag SYNCHRONOUS_WRITES is omitted on purpose. libvirt attaches the copy's base image only at
-# the pivot, so QEMU would fill the rest of a partly written cluster with zeros.
+# the pivot, so with that flag QEMU would fill the rest of a partly written cluster with zeros
+# instead of the base image's data.
 FLAGS = libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
 _RESUME = b"resume"
 
@@ -112,9 +113,10 @@ def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
 def refresh_security_profile(domain: Any, files: VmFiles) -> None:
     """Make libvirt write an active guest's AppArmor profile again.
 
-    At a pivot, libvirt writes the profile while the definition still names the old files. QEMU
-    keeps its open files, but could not reopen them, as it does during a migration. libvirt has no
-    call that rewrites a profile, but rewrites the profile when a block copy is cancelled.
+    At a pivot, libvirt writes the profile while the definition still names the old files. QEMU can
+    keep using the new files, which are already open. However, the profile would keep QEMU from
+    reopening them, which a migration requires. libvirt has no call that rewrites a profile, but
+    rewrites the profile when a block copy is cancelled.
     """
 
     def cancel_copy() -> None:

@@ -25,7 +25,8 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
 
-# libvirt waits five seconds for each detach, and the total must stay below the call timeout.
+# The time limit for all detaches together, which must stay below the timeout of libvirt calls.
+# libvirt waits five seconds for each detach.
 _DETACH_TIMEOUT_SECONDS = 15.0
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 
@@ -46,7 +47,8 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
         if disk.path not in attached:
             _attach(running, disk, cache, domain.io_limits)
     unreleased += _change_disc(running, domain.cdrom)
-    # A running guest without the drivers drive gets that drive at its next start.
+    # If the running guest lacks the second CD-ROM drive, which holds the disc with drivers, the
+    # guest gets that drive at its next start.
     if disks_xml.has_drive(root, disks_xml.DRIVERS):
         unreleased += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
     if unreleased:

@@ -242,11 +242,13 @@ def undefine(
 def delete_volume_snapshots(domain: Any) -> None:
     """Delete the snapshots of a stopped domain that has volumes.
 
-    Volumes outlive the domain, and would keep its snapshots. QEMU identifies the snapshots in a
-    file by name. If another domain later attached the volume and took a snapshot with the same
-    name, a revert would restore the older snapshot.
+    Volumes outlive the domain, so without this step the internal snapshots would stay in the
+    volumes' files. QEMU identifies the snapshots in a file by name. If another domain later
+    attached the volume and took a snapshot with the same name, a revert would restore the older
+    snapshot.
 
-    Shared disks are left alone, because the VM may be running on another host.
+    Nothing is deleted if any disk is on shared storage, because the VM may be running on another
+    host.
     """
     if not has_volumes(domain) or any(map(is_shared, _disk_paths(domain))):
         return

@@ -108,8 +108,8 @@ def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
     if existing is None:
         check_name_free(connect, domain.uuid, domain.name)
         return domain.name
-    # A domain without a mark that uses this root disk is Blixard's: the mark was removed outside
-    # Blixard. Accept the domain, so that the new definition restores the mark.
+    # If the domain has no mark but uses this VM's root disk, Blixard defined the domain and someone
+    # else removed the mark. Accept the domain, so that the new definition restores the mark.
     if existing.mark is None and existing.unmarked_disk != domain.overlay.path:
         raise BlixardError(
             Code.ALREADY_EXISTS,

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 SAVE_DIRECTORY = Path("/var/lib/libvirt/qemu/save")
-"""The system libvirtd's directory for managed save files. libvirt has no call to read one."""
+"""The system libvirtd's directory for managed save files. libvirt has no call to read them."""
 
 
 def save_path(name: str, save_directory: Path = SAVE_DIRECTORY) -> Path:

@@ -152,7 +152,10 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
 
 
 def _is_in_pool(definition: Definition) -> bool:
-    """Return whether the root disk is in a pool, which may hang and must not be touched here."""
+    """Return whether the root disk is in a storage pool.
+
+    An observation must not access such a disk, because the pool's mount may hang.
+    """
     return enclosing_pool(Path(definition.disk_path)) is not None
 
 

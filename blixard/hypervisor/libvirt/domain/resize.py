@@ -16,7 +16,8 @@ def resize(running: Any, live: Definition, domain: Domain) -> None:
     """Set a running guest's vCPUs and memory, within the limits that it booted with.
 
     vCPUs are only added, because removal needs the guest's cooperation and libvirt waits for it.
-    The balloon target is always set, because the balloon may be moving toward another size.
+    The balloon target is set even if the current size is right, because the balloon may still be
+    moving toward an earlier target.
 
     :param live: the running guest's live definition.
     """

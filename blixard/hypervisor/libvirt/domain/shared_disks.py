@@ -1,9 +1,12 @@
 """Handles the ownership of disks in shared pools. Every function blocks.
 
+A shared pool is a storage pool that several hosts have mounted, for example over NFS.
+
 libvirt normally makes QEMU's user the owner of a disk at a start, and makes root the owner again
-when the guest ends. A host whose guest ends after a migration or a failover would thereby take the
-disk away from the guest on another host. Shared disks are therefore exempt from these ownership
-changes, and always belong to QEMU's user.
+when the guest ends. After a migration or a failover, the guest ends on the old host while the VM
+runs on the new host. If the old host changed the owner then, QEMU on the new host would lose access
+to the disk. Shared disks are therefore exempt from these ownership changes, and always belong to
+QEMU's user.
 """
 
 from __future__ import annotations

@@ -20,12 +20,12 @@ from blixard.hypervisor.libvirt.domain.observe import qemu_pid_by_name
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
 MONITOR_SECONDS = 10.0
-"""QEMU counts as hung once libvirt has been busy with it for this long."""
+"""QEMU is suspected of hanging once libvirt reports the domain as busy for this long."""
 CONFIRM_SECONDS = 2.0
-"""How long the domain must also stay busy, while it is polled, before QEMU counts as hung.
+"""How much longer a suspected domain must be busy at every poll before QEMU counts as hung.
 
-`MONITOR_SECONDS` is not enough during a migration, because libvirt then reports the age of the
-migration and not that of the pending command.
+`MONITOR_SECONDS` is not enough during a migration, because libvirt then reports the time since the
+migration began, and not the time since the pending command was sent.
 """
 _POLL_SECONDS = 0.02
 

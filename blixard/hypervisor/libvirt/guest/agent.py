@@ -233,9 +233,9 @@ class LibvirtAgentSession:
         return parse_reply(self.name, command, reply, reply_type)
 
     def _query_addresses(self) -> tuple[str, ...]:
-        # Use a per-call timeout. The domain's agent timeout applies to all clients, including
-        # backup programs. With a lower value, their thaw command could time out and leave the guest
-        # frozen.
+        # Pass a timeout with this call instead of lowering the domain's agent timeout, which
+        # applies to all clients. If that timeout were lowered, a backup program's thaw command
+        # could time out and leave the guest's file systems frozen.
         try:
             reply = libvirt_qemu.qemuAgentCommand(
                 self._domain, f'{{"execute": "{INTERFACES_COMMAND}"}}', ADDRESSES_TIMEOUT_SECONDS, 0
@@ -263,7 +263,8 @@ class LibvirtAgentSession:
 
     def _was_agent_connected(self) -> bool:
         """Return whether an agent was connected when the command was sent."""
-        # An earlier reply or a hung QEMU means that the agent was lost during the command.
+        # If the agent has replied earlier in this session, or if QEMU hangs, assume that the agent
+        # was connected and stopped responding during the command.
         return (
             self._has_replied
             or is_qemu_busy(self._domain)

@@ -19,7 +19,7 @@ READ_BYTES = 64 * 1024
 
 
 class DescriptorHandoff:
-    """Passes a descriptor from a libvirt thread to a caller that may have been cancelled."""
+    """Passes a file descriptor from a libvirt thread to a caller that may have been cancelled."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -27,7 +27,7 @@ class DescriptorHandoff:
         self._descriptor: int | None = None
 
     def put(self, descriptor: int) -> None:
-        """Store the descriptor, or close it if the caller has given up."""
+        """Store the file descriptor, or close it if `abandon` has been called."""
         with self._lock:
             if self._abandoned:
                 os.close(descriptor)
@@ -35,14 +35,14 @@ class DescriptorHandoff:
                 self._descriptor = descriptor
 
     def take(self) -> int:
-        """Return the descriptor, which the caller then owns."""
+        """Return the file descriptor, which the caller then owns."""
         with self._lock:
             descriptor, self._descriptor = self._descriptor, None
         assert descriptor is not None, "no descriptor was stored"
         return descriptor
 
     def abandon(self) -> None:
-        """Close any descriptor that was not taken, including one that arrives later."""
+        """Close the file descriptor unless it was taken. A later `put` closes its argument."""
         with self._lock:
             self._abandoned = True
             descriptor, self._descriptor = self._descriptor, None
@@ -76,7 +76,7 @@ class LibvirtDisplay:
 
     @classmethod
     async def from_descriptor(cls, descriptor: int) -> LibvirtDisplay:
-        """Create a stream that takes ownership of `descriptor`."""
+        """Create a stream that takes ownership of a socket's file descriptor."""
         try:
             sock = socket.socket(fileno=descriptor)
         except OSError:

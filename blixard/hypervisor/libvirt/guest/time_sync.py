@@ -26,8 +26,8 @@ class GuestClockSync:
 
     :param sync_clock: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
     :param is_host_clock_trusted: returns whether the host's clock is correct. Guest clocks are set
-        only from a correct clock. Blixard never sets a guest's clock back, so it could not undo a
-        time that is too far ahead.
+        only from a correct clock. If a guest's clock were set too far ahead, the error would
+        persist, because Blixard never sets a guest's clock back.
     """
 
     def __init__(
@@ -48,9 +48,9 @@ class GuestClockSync:
     def on_running(self, uuid: str, *, restored: bool) -> None:
         """Start a correction if the guest now runs after a pause or a restore.
 
-        :param restored: the guest was restored from saved memory. A guest that was neither restored
-            nor paused has just booted, which libvirt also reports as a resume. That guest needs no
-            correction, because it reads the time from its hardware clock.
+        :param restored: the guest was restored from saved memory. libvirt also reports a normal
+            boot as a resume, so a guest that was neither restored nor paused has just booted. Such
+            a guest reads the time from its hardware clock and needs no correction.
         """
         if not (restored or uuid in self._paused_uuids):
             return

@@ -223,8 +223,8 @@ def _disk_below(overlay: Path) -> Path | None:
 
 
 def _remove_split_files(files: VmFiles) -> None:
-    # Remove the merge note last. After a crash, the note shows that the remaining overlays are
-    # outdated and must not be merged again.
+    # Remove `merge_note` last. That file lists the merged overlays, so after a crash it shows that
+    # the remaining overlays are outdated and must not be merged again.
     for path in files.split_files():
         if path != files.merge_note:
             path.unlink()

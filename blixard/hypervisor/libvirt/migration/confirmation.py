@@ -1,7 +1,8 @@
 """Detects that libvirt has confirmed a live migration, before libvirt's call returns.
 
 The call returns only after the source's QEMU has exited, and QEMU exits only after the kernel has
-freed the guest's memory. The guest would stay paused on the target for all that time.
+freed the guest's memory. If Blixard waited for the call to return, the guest would stay paused on
+the target for all that time.
 
 libvirt has no event for the confirmation. However, libvirt records the phase of each migration in
 the domain's status file, in order to recover from its own crash. That file is not a public

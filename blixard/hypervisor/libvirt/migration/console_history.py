@@ -56,8 +56,9 @@ def compact(log: Path) -> None:
 
     This keeps the number of log files from growing with each migration.
 
-    A file in which a boot began is never appended to another file. Its boot marker, a hard link
-    whose name holds the offset of the boot, would otherwise point to the wrong place.
+    A file in which a boot began is never appended to another file. The boot's offset within the
+    file is stored in the name of a hard link to the file, and appending would make that offset
+    wrong.
     """
     boot_inodes = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_BOOT_MARKER}*")}
     kept = list[Path]()

@@ -143,7 +143,7 @@ class IncomingMigrations:
         await self._create_socket_directory(domain.uuid, sockets)
         self.monitor.add(domain.uuid)
         if live:
-            self.monitor.expect_clock_lag(domain.uuid)  # its clock will lag after the downtime
+            self.monitor.expect_clock_lag(domain.uuid)  # the guest's clock will lag by the downtime
             await self._create_empty_disks(domain, volume_bytes)
             self._listen_for_live_files(domain, sockets)
         else:

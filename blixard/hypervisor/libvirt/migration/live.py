@@ -90,8 +90,8 @@ def migrate(
     flags |= FLAGS
     if (copied := disks_to_copy(live)) is not None:
         # libvirt refuses a migration as unsafe unless libvirt recognizes the file system as shared.
-        # The nodes have proved that the pool is shared, and `disks_to_copy` has checked the cache
-        # mode.
+        # Overriding that check is safe: the nodes have verified that they see the same storage
+        # pool, and `disks_to_copy` has checked the cache mode.
         flags |= libvirt.VIR_MIGRATE_UNSAFE
         if copied:
             parameters[libvirt.VIR_MIGRATE_PARAM_MIGRATE_DISKS] = copied
@@ -185,11 +185,12 @@ def abort(connect: Any, /, *, uuid: str) -> bool:
 
 
 def finish_abort(connect: Any, /, *, uuid: str) -> None:
-    """Wake up a QEMU that has missed an abort, and waits forever with its guest paused.
+    """Unblock a QEMU that has missed an abort and would keep its guest paused forever.
 
-    QEMU 7.2 misses an abort that arrives just as it pauses the guest for the switchover. It then
-    stays in the state "cancelling", and still waits for the command to continue. QEMU accepts this
-    command only in the given state, so the command cannot make a migration succeed.
+    QEMU 7.2 misses an abort that arrives just as it pauses the guest for the switchover. QEMU then
+    stays in the state "cancelling", but still waits for ``migrate-continue``, which this function
+    sends. The command names "cancelling" as the expected state, and QEMU rejects the command in any
+    other state. The command therefore cannot make a migration succeed.
     """
     command = json.dumps({"execute": "migrate-continue", "arguments": {"state": "cancelling"}})
     _query_if_present(
@@ -201,7 +202,7 @@ def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     """Return whether the guest is still on this host; None while libvirt is still working.
 
     libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
-    guest stays paused as if it were still migrating, and is resumed here.
+    guest stays paused as if it were still migrating, and this function resumes the guest.
     """
     domain = find_managed(connect, uuid, owner)
     if domain is None:

@@ -109,7 +109,7 @@ def decode_metadata(data: bytes) -> DomainMetadata:
 
 
 def transfer_names(root: Element, own_files: Iterable[Path]) -> dict[str, Path]:
-    """Return files of the domain's directory, and its volumes, by their names in a transfer.
+    """Return `own_files` and the domain's volumes, keyed by their names in a transfer.
 
     Files in shared pools are omitted.
     """
@@ -173,9 +173,9 @@ def _domain_files(root: Element) -> Iterator[Path]:
 def target_path(name: str, domain: Domain) -> Path:
     """Return a file's path on the target. Raises INVALID_ARGUMENT for an unexpected name.
 
-    Saved memory is staged in the domain's directory. libvirt finds the files in its save directory
-    by domain name. Until this domain is defined, a file in that directory could therefore affect
-    another domain with the same name.
+    Saved memory is first stored in the domain's directory, and not in libvirt's save directory.
+    libvirt matches save files to domains by name. If the file were in the save directory before
+    this domain is defined, another domain with the same name could pick the file up.
     """
     path = _target_path(name, domain)
     if is_shared(path):

@@ -79,7 +79,10 @@ class OfflineSender:
             self.close()
 
     def close(self) -> None:
-        """Let `stop` return. Call this if `run` may never be called. Idempotent."""
+        """Mark the sender as finished, so that `stop` does not wait for `run`. Idempotent.
+
+        Call this if `run` may never be called.
+        """
         self._finished.set()
 
     async def stop(self) -> bool:

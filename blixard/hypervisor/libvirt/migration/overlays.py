@@ -79,8 +79,8 @@ def create(
         qmp_command(domain, "block-dirty-bitmap-add", node=disk.node, **bitmap)
     overlays = {disk.name: files.overlay(Path(disk.path)) for disk in disks.writable}
     domain.snapshotCreateXML(snapshot_xml(domain.XMLDesc(), overlays), _SNAPSHOT_FLAGS)
-    # Copy each bitmap's content to the overlay. libvirt creates the overlay's bitmaps empty, and
-    # migrates only those bitmaps.
+    # Copy each bitmap's content to the overlay. libvirt migrates only the overlay's bitmaps, but
+    # creates them empty.
     layered = {disk.name: disk for disk in inspect_disks(connect, uuid=uuid, owner=owner).disks}
     for disk in disks.writable:
         for name in filter(None, (*disk.bitmaps, checkpoint)):
@@ -141,7 +141,7 @@ def merge_live(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> boo
     """Advance the merge of a guest's overlays. Return whether it is done; None if the guest is off.
 
     The disks are merged one at a time, because libvirt rewrites the AppArmor profile after each
-    merge, which would deny the writes of a concurrent merge.
+    merge. If another merge were still running, the new profile would deny its writes.
     """
     domain = find_managed(connect, uuid, owner)
     deadline = time.monotonic() + MERGE_WAIT_SECONDS
@@ -169,7 +169,7 @@ def merge_live(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> boo
 
 
 def allow_writes(rules: Path, disk: str) -> None:
-    """Remove the AppArmor rule that denies a guest's QEMU writes to a backing file.
+    """Remove the AppArmor rule that forbids a guest's QEMU to write to a backing file.
 
     libvirt generates that rule whenever it rewrites the profile. For a merge, libvirt appends a
     rule that allows the writes and reloads the profile, but a denial overrides every other rule.
@@ -183,9 +183,10 @@ def allow_writes(rules: Path, disk: str) -> None:
 def outdated_overlays(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> set[Path]:
     """Return a stopped domain's overlays that were already merged while the guest ran.
 
-    The disks below these overlays may have newer data. An overlay is added to the file
-    `VmFiles.merge_note` just before the guest switches to the disk. libvirt removes the overlay
-    from the definition once the guest has switched.
+    These overlays must not be merged again, because the disks below them may have newer data. An
+    overlay's path is added to the file `VmFiles.merge_note` just before the guest pivots back to
+    the disk, and libvirt removes the overlay from the definition after the pivot. An overlay has
+    therefore been merged if it is in that file but not in the definition.
     """
     if not files.merge_note.exists():
         return set()
@@ -209,7 +210,11 @@ def undefine_overlays(connect: Any, /, *, uuid: str, owner: str) -> None:
 
 
 def delete_rollback_points(connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks) -> bool:
-    """Delete the rollback points of an active guest. Return False if the guest is paused."""
+    """Delete the rollback points of an active guest. Return False if the guest is paused.
+
+    A rollback point is an internal snapshot that preserved a replica's content while the migration
+    wrote to the replica's files.
+    """
     domain = require_managed(connect, uuid, owner)
     if not _is_running(domain):
         return False

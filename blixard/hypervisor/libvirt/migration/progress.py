@@ -17,7 +17,7 @@ from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProg
 MIB = 2**20
 
 STEP_ITERATIONS = 2
-"""After this many further memory iterations, the guest counts as not converging."""
+"""The number of memory iterations without a switchover after which the next step is due."""
 
 STEP_MS = 2_000
 """Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
@@ -70,9 +70,9 @@ NO_SWITCHOVER = QemuLimits(1, 1)
 """Limits that prevent the switchover.
 
 QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
-for dirty pages once nothing remains. A limit of 0 ms would therefore not help: QEMU would switch
-after the first iteration. With 1 ms at 1 MiB/s, even a single dirty page is too much to send, so
-the guest stays on the source.
+for dirty pages once nothing remains. With a limit of 0 ms, QEMU would send all memory once, see
+nothing remaining, and switch over. With 1 ms at 1 MiB/s, even a single dirty page is too much to
+send, so the guest stays on the source.
 """
 
 
@@ -158,13 +158,15 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
             return NO_SWITCHOVER._replace(assumed_bps=measured)
         speed = self.requested_limits.mib_per_second
         if not stats.memory_total:
-            # libvirt gives the full limit to each disk, and reads it only once, at the start.
+            # Divide the rate limit among the disks, because libvirt applies the limit to each disk
+            # separately. libvirt reads that limit only once, when the migration starts.
             per_disk = speed and max(1, speed // self.workload.disks)
             return QemuLimits(per_disk, self.downtime_ms or NO_SWITCHOVER.downtime_ms, measured)
         if not self.workload.bitmap_bytes:
             return QemuLimits(speed, self.downtime_ms, measured)
-        # QEMU switches when pending bytes < rate * limit. The bitmaps count as pending until the
-        # switchover, although they take almost no time to send, so the limit has to cover them.
+        # QEMU switches when pending bytes < rate * downtime limit. The bitmaps count as pending
+        # until the switchover, although they take almost no time to send. Raise the limit by the
+        # time that QEMU expects the bitmaps to take.
         rate = self._switchover_rate(stats)
         limit_ms = self.downtime_ms + self.workload.bitmap_bytes * 1000 // rate + 1
         assumed = rate if self.workload.accepts_rate else None
@@ -174,9 +176,10 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
 
         The measured rate drops when little memory is left, and also while empty pages are sent. A
-        limit computed from a low rate would allow a long downtime as soon as the rate recovers. So
-        the low rate is used only when the remaining memory can already be sent within the allowed
-        downtime.
+        low rate results in a high downtime limit, which would allow a long downtime as soon as the
+        rate recovers. The peak rate is therefore used instead. The measured rate is used only if
+        QEMU cannot be told which rate to assume, and the remaining memory can already be sent
+        within the allowed downtime.
         """
         converged = stats.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
         rate = stats.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps

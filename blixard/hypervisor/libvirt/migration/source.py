@@ -43,7 +43,7 @@ STUCK_ABORT_ATTEMPTS = 10
 """After this many aborts without effect, assume that QEMU has missed the first abort."""
 
 SWITCHOVER_TASK_SECONDS = 2.0
-"""The most that the `on_switchover` task may add to the downtime."""
+"""The maximum time that the `on_switchover` task may add to the downtime."""
 
 T = TypeVar("T")
 
@@ -299,7 +299,7 @@ class LiveSender:
     async def _abandon(self) -> None:
         """Abort the migration after the caller was cancelled or libvirt stopped responding.
 
-        A hung QEMU cannot abort. Its migration fails once it runs again, because the caller has
+        A hung QEMU cannot abort. If that QEMU recovers, its migration fails, because the caller has
         closed the tunnel by then.
         """
         try:

@@ -1,8 +1,8 @@
 """Rewrites a guest's definition for the target of a migration. No I/O.
 
 The target's QEMU must match the source's device for device, so only host-specific paths and
-networks change. A resource without an equivalent on the target blocks the migration, because it
-would otherwise be lost silently.
+networks change. If a resource has no equivalent on the target, the migration is refused, so that
+the guest does not lose the resource silently.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
 
 
 def disks_to_copy(xml: str) -> list[str] | None:
-    """Return the targets of the writable disks that are not shared; None if no disk is shared."""
+    """Return the target names (vda, ...) of the writable disks that are not on shared storage.
+
+    Return None if no disk is on shared storage.
+    """
     root = from_xml(xml)
     if not any(map(is_shared, disk_paths(root))):
         return None
@@ -121,7 +124,8 @@ def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> No
     mapper = _PathMapper(mark.get("directory", ""), layout.directory)
     mark.set("directory", layout.directory)
     mark.set("owner", layout.owner)
-    # Each host generates its own labels, and refuses those of a security driver that it lacks.
+    # Remove the security labels. Each host generates its own, and refuses the labels of a security
+    # driver that it lacks.
     for label in root.findall("seclabel"):
         if label.get("type", "dynamic") == "dynamic" or label.get("model") == "none":
             root.remove(label)

@@ -1,9 +1,12 @@
 """Provides cluster networks on this host.
 
-Every function blocks and is idempotent. Like ``nat``, each VLAN or VXLAN network is a transient
-libvirt network, which is created when the first guest on this host needs it. libvirt owns the
-bridge and runs dnsmasq, so both outlive blixardd. The network lasts until the host reboots or the
-cluster network is deleted.
+A cluster network is a guest network that is defined for all nodes in the replicated state, such as
+a VLAN or a VXLAN.
+
+Every function blocks and is idempotent. Like the built-in network ``nat``, each VLAN or VXLAN
+network is a transient libvirt network, which is created when the first guest on this host needs it.
+libvirt owns the bridge and runs dnsmasq, so both outlive blixardd. The network lasts until the host
+reboots or the cluster network is deleted.
 """
 
 from __future__ import annotations
@@ -99,8 +102,9 @@ def sync(
 def _is_deleted(number: int, cluster_id: str, cluster: ClusterNetworks) -> bool:
     """Return whether a network that is missing from the cluster state has been deleted.
 
-    A number above `last_number` means that the local state is behind, for example while the log is
-    replayed. Such a network is not deleted.
+    Networks are numbered in the order of their creation. If `number` is above
+    `cluster.last_number`, this node has not applied the network's creation yet, for example because
+    the Raft log is being replayed. Such a network does not count as deleted.
     """
     if cluster_id == cluster.cluster_id:
         return number <= cluster.last_number

@@ -165,8 +165,8 @@ def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, st
     known_macs = {reservation.mac for reservation in network.reservations}
     hosts = {}
     for mac, address, _ in network.reservations:
-        # dnsmasq does not hand out an address that is still leased to a deleted VM, unless the
-        # reservation lists both the new and the old MAC.
+        # The address may still be leased to a deleted VM. dnsmasq then hands the address out only
+        # if the reservation lists both the new and the old MAC.
         holder = (leases or {}).get(address, mac)
         hosts[mac if holder in known_macs else f"{mac},{holder}"] = address
     names = {reservation.address: reservation.name for reservation in network.reservations}

@@ -70,8 +70,9 @@ def update_nics(
     has no free PCI port.
     """
     desired = {nic.mac: resolve_nic(nic, table) for nic in nics}
-    # Links on cluster networks go down first, so that a later failure cannot leave the guest on a
-    # former tenant's network.
+    # If a NIC must leave a tenant's network, set its link down before any other step. If the VM was
+    # transferred to another tenant, the guest then loses access to the old tenant's network even if
+    # a later step fails.
     on_cluster_networks = set()
     for mac, element in _interfaces(running).items():
         if may_belong_to_tenant(read_nic(element), table):

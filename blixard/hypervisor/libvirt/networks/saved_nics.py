@@ -27,8 +27,8 @@ _TAP_KINDS = (NETWORK, BRIDGE)
 def use_current_networks(definition: Element, current: Sequence[NicDefinition]) -> bool:
     """Connect each saved NIC to the network of the current NIC that has the same MAC.
 
-    Return whether any NIC changed. The saved memory requires the same devices, so no NIC is
-    removed, or moved to or from ``user``.
+    Return whether any NIC changed. The saved memory requires the same devices, so this function
+    never removes a NIC, and never moves a NIC to or from QEMU's user-mode network (``user``).
     """
     elements, changed = interfaces(definition), False
     for nic in current:
@@ -59,7 +59,7 @@ def check_former_networks(
 
 
 def may_belong_to_tenant(nic: NicDefinition, table: NetworkTable) -> bool:
-    """Return whether a NIC is on a cluster network, which may have been deleted since.
+    """Return whether a NIC is on a network that is or was defined in the cluster state.
 
     ``user``, ``nat`` and the networks in the node's configuration are open to all tenants.
     """

@@ -1,6 +1,7 @@
 """Saves and restores the UEFI variables and the TPM state of a snapshot. Every function blocks.
 
-Saved memory contains both, but a snapshot of a stopped guest has only these copies.
+A snapshot with memory includes both. A snapshot of a stopped guest does not, and depends on the
+files that this module writes.
 """
 
 from __future__ import annotations

@@ -138,7 +138,7 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
 
 
 def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int) -> None:
-    """Record the request number in the persistent definition.
+    """Record the number of a revert request in the persistent definition.
 
     A revert replaces the definition, so the number is present only until the revert has happened.
     """
@@ -181,7 +181,8 @@ def revert(
     is_uefi = definition is not None and bool(uefi.variables_path(definition))
     state = nvram_tpm.load_for_snapshot(boot_state.domain_files(domain), name)
     if is_saved(domain):
-        # The saved memory matches the current disk and would corrupt the reverted file systems.
+        # Discard the managed save, which matches the disks before the revert. Resuming from it
+        # would corrupt the reverted file systems.
         domain.managedSaveRemove()
     if name.isdecimal() or is_uefi or state is not None:
         destroy(connect, uuid=uuid, owner=owner)  # the next steps change files that are in use
@@ -223,7 +224,8 @@ def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
 def _update_definition(domain: Any, snapshot: Any, nics: Sequence[NicDefinition]) -> None:
     """Redefine a memory snapshot so that the guest resumes on the networks of `nics`.
 
-    Hot-plugged vCPUs are also pinned, because QEMU could not load the snapshot otherwise.
+    Hot-plugged vCPUs are also marked as present from the start, because QEMU could not load the
+    snapshot otherwise.
     """
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")

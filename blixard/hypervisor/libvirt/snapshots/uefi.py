@@ -1,9 +1,9 @@
 """Takes, loads and deletes the internal snapshots of UEFI guests with QMP commands.
 
-libvirt refuses to snapshot a guest whose firmware variables are in a raw file, and QEMU refuses
-the commands with which libvirt loads and deletes snapshots. The commands here name the disks, and
-so leave that file out. libvirt still stores the metadata. See
-docs/development/decisions/100-snapshots-and-migration.md.
+libvirt refuses to snapshot a guest whose firmware variables are in a raw file. For such a guest,
+QEMU also refuses the commands with which libvirt loads and deletes snapshots. This module uses
+commands that take an explicit list of disks, and omits the raw file from that list. libvirt still
+stores the metadata. See docs/development/decisions/100-snapshots-and-migration.md.
 
 Functions that take a ``virDomain`` block, and may raise libvirtError.
 """
@@ -88,14 +88,15 @@ def load(connect: Any, snapshot: Element) -> Any:
     """Revert a domain that is off to a snapshot with memory. Return the paused virDomain."""
     live, inactive = snapshot.find("domain"), snapshot.find("inactiveDomain")
     assert live is not None, "a snapshot with memory has a definition"
-    # The persistent definition, and the revert request in it, stay in place during this start.
+    # createXML leaves the persistent definition unchanged, including the metadata that marks the
+    # revert as pending.
     domain = connect.createXML(to_xml(live), libvirt.VIR_DOMAIN_START_PAUSED)
     try:
         _run_job(domain, "snapshot-load", snapshot.findtext("name", ""))
         with file_errors("writing the UEFI variables"):
             write_variables(domain)
-        # Replace the persistent definition last, because the new definition shows that the revert
-        # has happened.
+        # Replace the persistent definition last, because that removes the metadata and so marks the
+        # revert as done.
         persistent = live if inactive is None else inactive
         persistent.tag = "domain"
         connect.defineXMLFlags(to_xml(persistent), 0)

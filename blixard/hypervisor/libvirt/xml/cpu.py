@@ -16,7 +16,7 @@ from blixard.model.host_cpu import HostCpu
 
 MACHINE = "q35"
 _VERSIONED_PREFIX = f"pc-{MACHINE}-"
-# Nested virtualization features. A CPU with vmx gets all of these that its host has.
+# Nested virtualization features. A guest CPU with vmx gets every such feature that the host has.
 _VMX_FEATURE_PREFIX = "vmx-"
 
 

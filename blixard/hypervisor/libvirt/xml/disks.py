@@ -136,7 +136,7 @@ def media_path(root: Element, drive: str = CDROM) -> str:
 
 
 def has_drive(root: Element, drive: str = CDROM) -> bool:
-    """Return whether the domain has the CD-ROM drive. Guests from older versions have none."""
+    """Return whether the domain has the CD-ROM drive. Older Blixard versions defined none."""
     return any(target(disk) == drive for disk in root.iterfind("devices/disk"))
 
 

@@ -275,7 +275,8 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
     # Do not restart: a crash must be visible, and only the node decides what starts.
     _add_text(root, "on_crash", "destroy")
     power = SubElement(root, "pm")
-    # A suspended guest responds neither to the power button nor to monitoring.
+    # Disable suspend, because a suspended guest responds neither to the power button nor to
+    # monitoring.
     SubElement(power, "suspend-to-mem", enabled="no")
     SubElement(power, "suspend-to-disk", enabled="no")
 

@@ -34,7 +34,7 @@ def hardware_summary(domain: Element) -> dict[str, str]:
 
 
 def drifted_parts(mark: Mapping[str, str], domain: Element) -> tuple[str, ...]:
-    """Return the parts that differ from the mark, skipping parts that an older mark lacks."""
+    """Return the parts that differ from the mark, skipping parts that the mark does not record."""
     current = hardware_summary(domain)
     return tuple(part for part in current if part in mark and mark[part] != current[part])
 

@@ -57,8 +57,8 @@ def pin_added_vcpus(domain: Element) -> bool:
 def add_firmware(system: Element, domain: Domain) -> None:
     """Add UEFI firmware that libvirt selects, with the variables in the domain's directory.
 
-    Secure boot is explicitly disabled unless requested. libvirt would prefer firmware with enrolled
-    keys, which cannot boot an image with an unsigned loader.
+    Secure boot is explicitly disabled unless requested. Without that setting, libvirt would prefer
+    firmware with enrolled keys, which cannot boot an image with an unsigned loader.
     """
     if domain.firmware is Firmware.BIOS:
         return

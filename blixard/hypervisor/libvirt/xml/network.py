@@ -121,8 +121,9 @@ def _add_dnsmasq_options(root: Element, hosts_file: str, domain: str, *more: str
         "dhcp-ignore-clid",
         _HOSTS_FILE + hosts_file,
         f"{_NAMES_FILE}{hosts_file}-names",
-        # Avoid libvirt's <domain>: dnsmasq would then tie names to leases, which outlive their VMs,
-        # and would let each guest register any name in the domain.
+        # Do not use the <domain> element of libvirt's network XML. With that element, dnsmasq would
+        # tie names to leases, which outlive their VMs, and would let each guest register any name
+        # in the DNS domain.
         f"local=/{domain}/",
         f"dhcp-option=option:domain-name,{domain}",
         *more,

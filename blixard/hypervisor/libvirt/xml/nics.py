@@ -52,8 +52,8 @@ def has_boot_roms(domain: Domain) -> bool:
     """Return whether the domain's NICs have a boot ROM.
 
     No guest boots from the network, but a running guest can migrate only with the ROMs that it was
-    started with. The domain's CPU baseline (``platform``) therefore records whether the NICs have
-    boot ROMs.
+    started with. ``domain.platform``, which fixes the guest's CPU model and machine type on all
+    hosts, therefore also records whether the NICs have boot ROMs.
     """
     return domain.platform is None or domain.platform.nic_boot_roms
 
