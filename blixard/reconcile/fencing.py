@@ -39,7 +39,7 @@ class Fencing(Protocol):
 
 
 class NoFencing:
-    """The `Fencing` of a node without a lease loop, which arms no VM."""
+    """The `Fencing` of a node that holds no lease, and therefore never fences a guest."""
 
     def is_frozen(self, uuid: str) -> bool:
         return False

@@ -35,16 +35,16 @@ class ReconcilePorts:
     """Access to the replicated state, the hypervisor and this node's files.
 
     `read_index` returns once the local state includes everything committed before the call.
-    `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION. `files` has
-    a VM's paths in the data directory, and `pools.paths` has the paths of disks in any pool.
+    `user_data(record)` decrypts a VM's user-data, or raises FAILED_PRECONDITION. `files` has a VM's
+    paths in the data directory, and `pools.paths` has the paths of disks in any pool.
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
     for their place in the autostart order. `status_notes` and `security_group_notes` hold other
     loops' status messages by VM UUID. The `before_stop_hooks` are awaited with the UUID of a guest
     that has shut down, before the stop is reported. `replica_checkpoints` has the newest checkpoint
-    that this node has sent, by VM UUID and replica node. The state can be several checkpoints
-    behind.
+    that this node has sent, by VM UUID and replica node. The checkpoint that the replicated state
+    records for a replica can be several updates older.
     """
 
     node: str

@@ -9,9 +9,9 @@ from weakref import WeakValueDictionary
 class VmLocks:
     """A lock for each VM, which exists only while it is in use.
 
-    A worker holds the lock for each round, and an operation holds the lock for each step. Both read
-    the newest record while they hold the lock, so neither executes a plan made before the other's
-    step.
+    The VM's worker holds the lock for each round of reconciliation, and an operation such as a
+    migration holds the lock for each of its steps. Both read the newest record while they hold the
+    lock, so neither executes a plan made before the other's step.
     """
 
     def __init__(self) -> None:

@@ -38,7 +38,8 @@ class VolumeFiles:
         """Create the volume's file if the volume is new, and return its actual size in MiB.
 
         :raises BlixardError: FAILED_PRECONDITION if a previously created file is missing or
-            damaged. An empty replacement would be mistaken for the data.
+            damaged. The file is not created again, because an empty volume would hide the loss of
+            the data.
         """
         return await self._serial.run(volume.uuid, self._ensure_exists(volume))
 

@@ -50,7 +50,10 @@ from blixard.state.vm.streaming import streaming_blocker
 _log = structlog.get_logger(__name__)
 
 INTERRUPTIONS_MAX = 30
-"""The limit on interrupted read passes. Only passes that do not reduce the dirty data count."""
+"""The maximum number of interrupted read passes.
+
+A pass that reduces the amount of unread data does not count toward this limit.
+"""
 RETRY_SECONDS = 0.5
 PREEMPT_GRACE_SECONDS = 0.5
 """How long reads in progress may continue once another operation needs the disks."""
@@ -89,7 +92,7 @@ async def take_backup(
     """Back up a VM, unless the store already has that backup. Safe to cancel at any point.
 
     :param full: read all of the disks, and verify each chunk that is reused from the store.
-    :raises BlixardError: `VmMigratedError`, among others.
+    :raises BlixardError: if the backup fails; `VmMigratedError` if the VM has left this node.
     """
     store, vm = ports.stores.resolve_name(store), ports.state().vms.get(uuid)
     listed = BackupJob(
@@ -137,7 +140,10 @@ async def _take_backup(
 
 
 async def _wait_for_local_image(ports: BackupPorts, uuid: str) -> None:
-    """Wait while the VM streams its image. The caller handles a VM that has gone."""
+    """Wait while the guest reads its base image over NBD instead of from a local file.
+
+    The wait also ends if the VM is gone. The caller handles that case.
+    """
     async for _ in ports.watch():
         vm = ports.state().vms.get(uuid)
         if vm is None or vm.deleting or vm.node != ports.node or not streaming_blocker(vm):
@@ -155,7 +161,8 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
             damaged = await handle.run(partial(_count_damaged, uuid=backup.uuid))
             stores.health[store] = await handle.run(lambda opened: read_health(opened.directory))
             retired_packs = await handle.run(lambda opened: marks.retired_packs(opened.directory))
-        # Prune now, because this backup may have delayed the deletion of retired pack files.
+        # Pruning marks unused pack files as retired, but deletes them only after the backups that
+        # were running at that time have ended. This backup may be one of those, so prune again.
         if retired_packs:
             await stores.prune(store, tries=1)
     except BlixardError as error:
@@ -166,7 +173,7 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
 
 
 class _CheckpointState(NamedTuple):
-    """A VM's state at a checkpoint. `volumes` maps the UUIDs of the volumes read to their names."""
+    """A VM's state at a checkpoint. `volumes` has the name of each backed-up volume, by UUID."""
 
     vm: VmRecord
     at_ms: int

@@ -1,7 +1,8 @@
 """Enforces and reports the backup limits of tenants' quotas.
 
-Usage is counted from the store itself. A ledger in the replicated state would miss the backups
-that earlier versions took, and would drift when a store is copied back or cleaned up by hand.
+Usage is counted from the store itself. If usage were tracked in the replicated state instead, the
+count would miss the backups that earlier Blixard versions took, and would drift when a store is
+copied back or cleaned up by hand.
 """
 
 from __future__ import annotations

@@ -89,8 +89,8 @@ class ClockLoop:
             if member.name != ports.node and member.role is not MemberRole.AGENT
         ]
         await asyncio.gather(*map(self._poll_member, others))
-        # Called for its side effect: the estimate of the state's age (monotonic time since the
-        # cluster began to track it) must advance even while no command is proposed.
+        # Called for its side effect. `age_ms` maintains this node's estimate of a cluster-wide
+        # monotonic clock, and that estimate must advance even while no command is proposed.
         ports.clocks.age_ms(state.age_ms)
         skew_error = ports.clocks.skew_error
         if skew_error != self._logged_error:
@@ -112,7 +112,8 @@ class ClockLoop:
         """Transfer leadership to a voter with a correct clock. Without such a voter, do nothing."""
         if not status.is_leader:
             return
-        # Skip a witness (a voter that runs no VMs), which would transfer leadership back.
+        # Skip the voters that run no VMs (witnesses), because such a voter would give up leadership
+        # again at once.
         full_voters = {voter.id for voter in self._ports.state().voters() if voter.is_full_voter}
         successors = [
             (progress.matched, member_id)

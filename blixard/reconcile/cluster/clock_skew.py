@@ -26,8 +26,7 @@ VIEW_TTL_SECONDS = 1.0
 CLOCK_STEP_MS = 500
 """The wall clock counts as reset if it moves by more than this relative to the monotonic clock."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
-"""The maximum extra time for which clock skew keeps a request's result. See `Clocks.age_ms`.
-"""
+"""The maximum amount by which `Clocks.age_ms` is reduced while the voters' clocks disagree."""
 
 
 class _View(NamedTuple):
@@ -132,7 +131,7 @@ class Clocks:
         return self.own_ms() + self._view().correction_ms
 
     def acceptable_times_ms(self) -> tuple[int, ...]:
-        """Return the times that a caller may legitimately use.
+        """Return the possible current times, against which a request's timestamp is checked.
 
         These are `now_ms` and, if no quorum agrees, the times of the other voters.
         """
@@ -143,7 +142,7 @@ class Clocks:
 
     @property
     def is_certain(self) -> bool:
-        """Whether enough clocks are known: a quorum agrees, or every voter has a reading."""
+        """Whether enough clocks are known: a quorum agrees, or every voter's clock was read."""
         view = self._view()
         others = [voter for voter in self._voters() if voter != self._local_id()]
         return view.quorum_offset_ms is not None or all(
@@ -155,7 +154,7 @@ class Clocks:
         """Whether this node's clock is reliable enough to set a guest's clock.
 
         That is the case if this node's clock matches the time that a quorum agrees on. If no quorum
-        agrees, there must be a reading of every voter, and each must match.
+        agrees, every voter's clock must have been read, and must match this node's clock.
         """
         own_ms = self.own_ms()
         return self.is_certain and all(
@@ -165,10 +164,13 @@ class Clocks:
     def age_ms(self, known_ms: int) -> int:
         """Return a lower bound for the current age of the replicated state.
 
-        The age is the time that the cluster has counted on monotonic clocks. Stored results of
-        requests expire by this age. If no quorum agrees on the time, the age is reduced by the
-        spread of the voters' clocks, so results are stored longer. A retried request then still
-        finds its result, even if the request's timestamp came from a different node's clock.
+        The *age* is a cluster-wide monotonic clock. Commands record its value in the state, and
+        each node advances the value with its own monotonic clock in between.
+
+        The cluster stores the result of each request for retries, and expires the results by age.
+        If no quorum agrees on the time, this method subtracts the difference between the earliest
+        and the latest of the voters' clocks, so results are stored longer. A retried request then
+        still finds its result, even if the request's timestamp came from a different node's clock.
 
         :param known_ms: the age that the state recorded at its newest command.
         """
@@ -184,7 +186,8 @@ class Clocks:
     ) -> tuple[int | UnsetType, int | UnsetType]:
         """Return the fields `age_ms` and `seen_age_ms` for a command that was decided on `state`.
 
-        :param level: the command's feature level. Commands of older levels have neither field.
+        :param level: the command's feature level (the version of the command format). Commands of
+            older levels have neither field.
         """
         if level < CLOCKS_LEVEL:
             return UNSET, UNSET

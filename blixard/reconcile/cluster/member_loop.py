@@ -1,5 +1,8 @@
 """The membership loop: changes the Raft configuration to match the members table.
 
+The members table is the part of the replicated state that lists each node's address and desired
+role.
+
 The loop runs on every node and keeps the node's own record up to date. Only the leader changes the
 configuration. The loop wakes when the table or the leader changes, and polls while a change has to
 wait.
@@ -42,8 +45,9 @@ class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
     `changed_addresses` maps member IDs to new addresses. A member is included if this node has seen
-    the member at an address that differs from the members table. `own_paths` returns this node's
-    peer ID, relays and missing TCP paths.
+    the member at an address that differs from the members table. `own_paths` returns the other ways
+    to reach this node: its public key and its relays. The result also lists the members that this
+    node can reach over QUIC but not over TCP.
     """
 
     node: str

@@ -1,10 +1,11 @@
 """Plans the next change that makes the Raft configuration match the members table. Pure.
 
-Each step is planned from the current configuration, so a new leader can continue at any point.
-Voters change one at a time. A node joins as a learner, so that it delays no commit while it fetches
-the log, and is promoted when it has caught up. Departing voters that are unreachable are demoted
-first, because they endanger the quorum. Reachable ones are demoted after new voters were added.
-Agent nodes copy the log without being in the Raft configuration.
+The members table is the part of the replicated state that lists each node's desired role. Each step
+is planned from the current configuration, so a new leader can continue at any point. Voters change
+one at a time. A node joins as a learner, so that it delays no commit while it fetches the log, and
+is promoted when it has caught up. Departing voters that are unreachable are demoted first, because
+they endanger the quorum. Departing voters that are reachable are demoted only after the new voters
+have been added. Agent nodes copy the log without being in the Raft configuration.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import common_level
 
 CAUGHT_UP_ENTRIES = 1000
-"""A learner at most this many entries behind is promoted. That is a few round trips."""
+"""A learner is promoted once it lags by at most this many entries.
+
+Replicating that many entries takes only a few round trips.
+"""
 
 
 class TransferLeadership(msgspec.Struct, frozen=True):
@@ -150,7 +154,7 @@ def _demotion_step(
     node: int, roles: Roles, voters: Collection[int], reachable: Collection[int]
 ) -> Step:
     # The quorum is checked even when `node` is unreachable. A new leader has not heard from any
-    # voter yet, and would otherwise demote them all as failed.
+    # voter yet, and without this check would demote all departing voters as if they had failed.
     if reason := no_quorum_reason([voter for voter in voters if voter != node], reachable):
         return Wait(reason)
     return _conf_change(ConfChangeOp.ADD_LEARNER if node in roles else ConfChangeOp.REMOVE, node)

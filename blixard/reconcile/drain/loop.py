@@ -1,10 +1,10 @@
 """The control loop for batch operations: draining a node, moving its VMs back, and rebalancing.
 
 The loop runs on every node and acts only while that node is the leader. Its progress is stored in
-the replicated state, so a new leader continues where the old one stopped. Only the stall timers
-restart from zero.
+the replicated state, so a new leader continues where the old one stopped. Only the timers that
+detect a lack of progress restart from zero.
 
-An operation has one step for each VM.
+An operation has one *step* for each VM. A step migrates, stops or starts that VM.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ POLL_SECONDS = 5.0
 """The poll interval while the state does not change, so that expired deadlines are noticed."""
 RETRY_SECONDS = 1.0
 REFUSAL_BACKOFF_SECONDS = 10.0
-"""How long a refused step is not retried, unless another step changes first."""
+"""The delay before a refused step is retried. A change of another step ends the delay early."""
 _UNFINISHED_STATES = {StepState.WAITING, StepState.RUNNING}
 
 
@@ -46,9 +46,8 @@ _UNFINISHED_STATES = {StepState.WAITING, StepState.RUNNING}
 class BatchPorts:
     """The dependencies of `BatchLoop`.
 
-    `age_ms` returns the state's age: the cluster's monotonic time, in which deadlines are given.
-    `random` supplies the bytes for migration IDs. `stop_timeout_seconds` is how long a guest may
-    take to shut down.
+    `age_ms` reads the cluster-wide monotonic clock that deadlines refer to. `random` supplies the
+    bytes for migration IDs. `stop_timeout_seconds` is how long a guest may take to shut down.
     """
 
     state: Callable[[], ClusterState]
@@ -62,7 +61,7 @@ class BatchPorts:
 
 
 class _Refusal(NamedTuple):
-    """Why a VM's step could not begin, and until when the step is not retried."""
+    """Why a VM's step could not begin, and when the step may be retried."""
 
     reason: str
     until: float

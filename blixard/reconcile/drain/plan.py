@@ -3,7 +3,8 @@
 Each command is decided on the current state, so a new leader can continue after any command. The
 operation's message says what the operation is waiting for.
 
-A batch operation (a drain, a move back or a rebalance) has one step for each VM.
+A batch operation drains a node by evacuating its VMs, moves those VMs back afterwards, or
+rebalances the load between nodes. The operation has one *step* for each VM.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ The time counts only while no other step makes progress.
 STALLED_SECONDS = 900.0
 """How long an operation waits without progress when `BLOCKED_TIMEOUT_SECONDS` does not apply.
 
-The time that a guest has to shut down is added. The value exceeds the deadlines of migrations, so
-that a stalled migration expires before its operation does.
+The guests' shutdown timeout is added to this value. The value exceeds the deadlines of migrations,
+so that a stalled migration expires before its operation does.
 """
 END_TIMEOUT_SECONDS = 30.0
 """How long an operation that ends early waits for its cancelled migrations to end.
@@ -141,8 +142,8 @@ def _begin_next_step(
 ) -> NextStep:
     """Begin the first step that can begin, if the concurrency limit allows.
 
-    Shutdown steps come last. Those VMs are then off for a shorter time, and are not stopped at all
-    if another VM cannot leave.
+    Steps that shut a VM down come last. This shortens the downtime of those VMs. If the operation
+    fails because another VM cannot leave the node, they are not stopped at all.
     """
     assert operation.plan is not UNSET
     steps = operation.plan.steps
@@ -204,7 +205,7 @@ def _expired_steps(
     blocked: Mapping[int, Blocker],
     stall_reason: str,
 ) -> dict[int, StepRecord]:
-    """Return the steps that fail because the operation is stalled, by position.
+    """Return the steps that fail because the operation is stalled, by index in the plan.
 
     These are the running steps or, if there are none, the blocked steps. A step that was only
     queued behind the running steps does not fail, and can still begin.

@@ -3,7 +3,8 @@
 A step that cannot begin now is *blocked*. The obstacle is either transient, such as a pending power
 change of the VM, or possibly permanent, such as a lack of capacity on every node.
 
-A batch operation (a drain, a move back or a rebalance) has one step for each VM.
+A batch operation drains a node by evacuating its VMs, moves those VMs back afterwards, or
+rebalances the load between nodes. The operation has one *step* for each VM.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ UNLIMITED = ConcurrencyLimits()
 class LeaderInputs:
     """The leader's inputs besides the replicated state.
 
-    `age_ms` is the state's age: the cluster's monotonic time, in which deadlines are given.
+    `age_ms` is the time on the cluster-wide monotonic clock that deadlines refer to.
     `blocked_seconds` is how long no step could begin. `refusals` maps a VM's UUID to the reason why
     its step was recently refused; such a step is not retried for a while. `stop_timeout_seconds` is
     how long a guest may take to shut down. `stalled_seconds` is how long no step has changed and no
@@ -82,7 +83,7 @@ class MigrationCounts(NamedTuple):
 
 
 def count_migrations(state: ClusterState) -> MigrationCounts:
-    """Count all active migrations in the cluster, except overdue ones, which send nothing."""
+    """Count the active migrations. Those that missed a deadline send nothing and are omitted."""
     migrations = [active for active in active_migrations(state) if active.overdue is UNSET]
     return MigrationCounts(
         len(migrations),
@@ -256,8 +257,9 @@ def begin_step(
         return _begin_migration(state, operation, step, vm, inputs.limits, active)
     if step.way is PlannedWay.START and (reason := cordon_message(state, vm.node)):
         return Blocker(reason)
-    # Wait for a pending power request. If a user is stopping the VM right now and this step shut it
-    # down too, uncordoning the node would start the VM again.
+    # Wait for a pending power request, such as a user's stop. VMs that a drain shuts down are
+    # started again when the node is uncordoned. If this step went ahead, that start would undo the
+    # user's stop.
     if not vm.settled:
         return Blocker(f"VM {vm.name} is {vm.state}", is_transient=True)
     return c.AdvancePlan(

@@ -34,7 +34,10 @@ class Ability(Value, frozen=True):
     watchdog_ms: int = 0
 
     def is_recorded(self, lease: LeaseRecord | None) -> bool:
-        """Return whether the lease record is active and promises no more than this ability."""
+        """Return whether the lease record is active and matches this ability.
+
+        The record may have a longer watchdog timeout, which only makes the leader wait longer.
+        """
         if lease is None:
             return not self.guard
         same_kind = (lease.guard, lease.watchdog_ms > 0) == (self.guard, self.watchdog_ms > 0)
@@ -43,7 +46,7 @@ class Ability(Value, frozen=True):
 
 
 class ArmingPlan(Value, frozen=True):
-    """A node's next steps. `to_arm` maps each VM's UUID to the epoch of its run permit."""
+    """A node's next steps. `to_arm` maps each VM's UUID to its fencing token (permit epoch)."""
 
     to_list: frozenset[str] = frozenset()
     to_arm: dict[str, int] = {}
@@ -65,8 +68,9 @@ def current_ability(
 ) -> Ability:
     """Return the node's ability to fence itself.
 
-    :param expected_watchdog_ms: the configured timeout, or 0 if the device does not exist. A node
-        reports this value until the guard opens the device, because opening starts the timer.
+    :param expected_watchdog_ms: the configured watchdog timeout, or 0 if the device does not exist.
+        A node reports this value until the guard opens the device. The real timeout is not read
+        earlier, because opening the device starts its timer.
     """
     if status is None or not is_guard_running(status, now):
         return Ability()
@@ -109,8 +113,9 @@ def with_lost_guests(instructions: Instructions, state: ClusterState, node: str)
 def can_be_listed(vm: VmRecord, instructions: Instructions, *, kills_shared: bool) -> bool:
     """Return whether the guard can fence the guest as its pool requires.
 
-    The guard must kill a guest on a shared pool, and freezes any other guest. A guest whose root
-    disk has moved to or from a shared pool is therefore disarmed and listed again.
+    The guard must kill a guest whose disks are in a pool on shared storage, and freezes any other
+    guest. The guard's list records which action applies. If a root disk moves to or from a shared
+    pool, the VM is therefore disarmed, and its guest is then listed again with the other action.
     """
     if vm.location.is_shared and not kills_shared:
         return False
@@ -147,7 +152,7 @@ def plan_arming(
         and not arming_blocker(state, vm, now_ms)
         and can_be_listed(vm, instructions, kills_shared=kills_shared)
     }
-    # The guard would freeze a running guest that is listed while the node has no valid lease.
+    # List new guests only while the lease is valid. Otherwise the guard would freeze them at once.
     is_ready = (
         acknowledged
         and instructions.watchdog is not None

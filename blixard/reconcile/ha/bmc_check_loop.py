@@ -86,7 +86,7 @@ class BmcCheckLoop:
         async with self._slots:
             report = await self._check(bmc)
         if report.state is None and not bmc.check_requested:
-            # Do not report a skipped check that nobody requested. The next poll tries again.
+            # Report a skipped check only if a user requested the check. The next poll tries again.
             return
         if report.state is not BmcState.VERIFIED:
             _log.warning("BMC check failed", node=bmc.node, reason=report.message)

@@ -1,7 +1,8 @@
 """Expires a node's lease early, once the node's BMC confirms that the host is off.
 
-The leader asks the BMC when the node stops renewing its lease. If the BMC does not respond, is
-unverified or refuses a command, the lease can expire only by its normal timeout.
+The leader asks the BMC when the node stops renewing its lease. If the BMC does not respond, refuses
+a command, or has not been verified to belong to that host, the lease can expire only by its normal
+timeout.
 
 Before the leader cuts a host's power, it *bans* the node: the cluster then refuses the node's
 renewals.
@@ -29,7 +30,7 @@ POWER_OFF_RETRY_SECONDS = 30.0
 
 
 async def ask_bmc(ports: BmcPorts, query: BmcQuery) -> None:
-    """Query a BMC for the leader. The call can take minutes, so run it in a separate task.
+    """On the leader: query a node's BMC. This can take minutes, so use a separate task.
 
     :raises BlixardError: if a ban cannot be lifted. The next query tries again.
     """
@@ -60,8 +61,9 @@ async def _fence(ports: BmcPorts, bmc: BmcRecord, query: BmcQuery) -> str:
         await _power_off(login, bmc.hardware_id)
         result = "powered_off"
     _log.warning("BMC confirmed that a host is off", node=query.node)
-    # The renewal was read before the BMC was asked. If the host has booted and renewed its lease
-    # since, the expiry is refused.
+    # `query.renewal` identifies the node's newest renewal before the BMC was asked. If the host has
+    # booted and renewed its lease since then, the value no longer matches, and the expiry is
+    # refused.
     await ports.propose(ExpireLease(node=query.node, renewal=query.renewal, fenced_by=FencedBy.BMC))
     return result
 

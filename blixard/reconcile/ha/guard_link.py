@@ -59,7 +59,7 @@ class GuardLink:
 
     @property
     def lease_holds(self) -> bool:
-        """Whether the guarded guests may run."""
+        """Whether the lease is still valid, so that the guests on the guard's list may run."""
         return lease_holds(self.instructions, self.clock())
 
     def refresh(self) -> None:

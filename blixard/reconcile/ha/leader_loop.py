@@ -55,8 +55,8 @@ _EVENTS: dict[type, str] = {
 class HaPorts:
     """The dependencies of `HaLeaderLoop`.
 
-    `age_ms` returns the current age of the state. `ask_bmc` asks the BMC of a silent node, if the
-    node has one, and proposes the expiry if the host is off.
+    `age_ms` reads the cluster-wide monotonic clock. `ask_bmc` queries the BMC, if any, of a node
+    that has stopped renewing its lease, and proposes the lease's expiry if the host is off.
     """
 
     state: Callable[[], ClusterState]
@@ -72,7 +72,8 @@ class HaLeaderLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
     Proposals and BMC queries run in tasks of their own. These calls must not delay the checks,
-    because a long gap between two checks counts as an outage of the cluster.
+    because a long gap between two checks is treated like a loss of quorum, after which the leader
+    waits longer before it expires a lease.
     """
 
     def __init__(self, ports: HaPorts, *, on_failure: Callable[[BaseException], None]) -> None:
@@ -132,8 +133,8 @@ class HaLeaderLoop:
     def _is_log_working(self, state: ClusterState, status: RaftStatus) -> bool:
         """Return whether this node has recently applied an entry or reached the quorum.
 
-        A node that has lost contact with etcd still names the last leader that it knew, so the
-        status alone does not reveal an outage.
+        `status` alone does not reveal an outage. If the cluster keeps its log in etcd, a node that
+        has lost contact with etcd still reports the last leader that it knew.
         """
         if status.applied != self._applied or not state.armed_by_node:
             self._applied, self._progress_ms = status.applied, _now_ms()

@@ -93,7 +93,7 @@ class LeaseLoop:
 
     @property
     def has_armed_guests(self) -> bool:
-        """Whether a stop of the daemon must release the lease."""
+        """Whether any VM is armed or on the guard's list. If so, `close` releases the lease."""
         is_armed = any(vm.is_armed for vm in self._vms.vms.values())
         return is_armed or bool(self.guard.instructions.guarded)
 
@@ -352,8 +352,9 @@ class LeaseLoop:
         if now - last_at < ports.renewal_seconds and ability == last_ability:
             return
         # A cancelled host shutdown leaves the guard with an extended deadline. Shorten that
-        # deadline before renewing: the renewal returns the leader to the normal timeout, and can be
-        # committed even if this node never gets the reply.
+        # deadline before sending the renewal. Once the renewal is committed, the leader again waits
+        # only the normal timeout before a failover, and the guard must have fenced the guests by
+        # then. Waiting for the reply would be unsafe, because the reply can be lost.
         deadline = now + ports.lease_seconds
         if self.guard.instructions.deadline > deadline:
             self._instruct(self.guard.instructions._replace(deadline=deadline))
@@ -381,9 +382,10 @@ class LeaseLoop:
             self._is_caught_up = True
             extend(self._with_lost_guests())
 
-        # Renew through other members only while the lease is still valid. A node that does not
-        # receive the log cannot know which VMs have failed over, so that node must not regain an
-        # expired lease. The VMs of its frozen guests then fail over instead of waiting.
+        # Renew through other members only while the lease is still valid. A node that needs this
+        # detour may not be receiving the log, and so cannot know which VMs have failed over. If
+        # that node regained an expired lease, it could thaw a guest that now runs elsewhere. The
+        # lease is left to expire instead, so that the VMs fail over and do not stay frozen.
         def may_forward() -> bool:
             return self.guard.lease_holds and bool(self.guard.instructions.guarded)
 

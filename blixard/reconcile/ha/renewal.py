@@ -60,7 +60,8 @@ async def send_renewal(
     """Try to commit the renewal, for at most the duration of a lease.
 
     :param may_forward: returns whether other members may be asked.
-    :param on_direct: called once this node has applied the renewal, and so every earlier command.
+    :param on_direct: called once this node has applied the renewal. This node has then applied
+        every earlier command too.
     :param on_forwarded: called once another member has applied the renewal. This node's state may
         then be stale.
     """

@@ -18,7 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 
 START_TIMEOUT_SECONDS = 60.0
-"""How long VMs later in the order wait for a VM that neither starts nor fails."""
+"""How long a VM that neither starts nor fails can delay the VMs after it in the order."""
 
 _ON = {VmState.RUNNING, VmState.PAUSED}
 _RUNNING_GUEST_ACTIONS = {PowerAction.RESUME, PowerAction.RESET}
@@ -41,8 +41,8 @@ def current_boot_record(
 ) -> BootRecord:
     """Return the record of the current boot. Call this before the VMs are reconciled.
 
-    :param stored: the last stored record. None after an upgrade from a version that stored none; it
-        is then unknown whether the host has booted, and no VM is due.
+    :param stored: the last stored record, or None after an upgrade from a version that stored no
+        record. With None, a host boot cannot be detected, so no VM is started automatically.
     :param vms: the host's VMs, as last reported.
     """
     if stored is None:

@@ -46,7 +46,7 @@ RETRY_SECONDS = 1.0
 
 
 class AutostartLoop:
-    """Runs until all due VMs have been released to start, or until closed.
+    """Runs until no VM is due (waiting for its autostart), or until closed.
 
     :param boot_id: the kernel's boot ID.
     :param record_path: the file that records the boot and the VMs that are due.
@@ -154,8 +154,8 @@ class AutostartLoop:
     async def _propose_starts(self, boot: BootRecord) -> BootRecord:
         """Propose a start for each due VM that has had no power change and is not migrating.
 
-        On a cordoned node, only VMs whose earlier start is still pending are started, because the
-        node's drain waits for them.
+        On a cordoned node, a VM is started only if a start was already pending before the boot.
+        That start must complete, because draining the node waits for pending power requests.
         """
         while True:
             vms = self._vms(boot.due).values()

@@ -1,4 +1,8 @@
-"""Derives from the replicated state what a node needs to provide the cluster networks."""
+"""Derives from the replicated state what a node needs to provide the cluster networks.
+
+A cluster network is a guest network that is defined for all nodes in the replicated state, such as
+a VLAN or a VXLAN.
+"""
 
 from __future__ import annotations
 

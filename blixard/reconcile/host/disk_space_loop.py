@@ -1,6 +1,7 @@
 """Reports a node's free disk space to the cluster whenever it has changed noticeably.
 
-Evictable image replicas count as free space, because they are removed when space is needed.
+Cached base images that the node does not need count as free space, because they are evicted when
+space is needed.
 """
 
 from __future__ import annotations

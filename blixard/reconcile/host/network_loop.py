@@ -1,7 +1,9 @@
 """The control loop that keeps a host's cluster networks current.
 
-A network is created when a guest needs it. This loop then follows the VMs and nodes that come and
-go, removes deleted networks, and repairs what other programs on the host have removed.
+A cluster network is a guest network that is defined for all nodes in the replicated state, such as
+a VLAN or a VXLAN. The host creates its part of a network when a guest needs the network. This loop
+then follows the VMs and nodes that come and go, removes deleted networks, and repairs what other
+programs on the host have removed.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ CHECK_SECONDS = 30.0
 class NetworkLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    :param on_round: called after each round with the number of parts that could not be updated.
+    :param on_round: called after each round with the number of updates that failed.
     """
 
     def __init__(

@@ -126,8 +126,9 @@ class PoolLoop:
                 seen = await ports.pools.call(pool, "tokens", find)
             report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib)
         except BlixardError as error:
-            # An unverified node withdraws its token and writes the token file again later, because
-            # the first file may be on the wrong file system.
+            # If this node is not verified yet, its token file may be on the wrong file system.
+            # Report an empty token in that case, so that the next examination writes the token file
+            # again.
             report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
         is_usable = node in pool.verified and not report.problem
         self._metrics.update(name, report, is_usable=is_usable)

@@ -59,8 +59,8 @@ class NoQuorumStarter:
 
         :param subject: who requested the start and when, for the audit log.
         :raises BlixardError: if the hypervisor cannot start the guest, if the start cannot be
-            recorded, or if quorum briefly returned and gave the VM to another node or to an
-            operation.
+            recorded, or if quorum briefly returned and the VM now belongs to another node or is
+            being migrated.
         """
         had_permit = vm.uuid in self._ports.permits.epochs
         async with self._ports.vm_locks.lock(vm.uuid):

@@ -30,7 +30,7 @@ HIGH_WATERMARK_PERCENT = 95
 LOW_WATERMARK_PERCENT = 90
 """Eviction stops at this usage, and prefetching never exceeds this usage.
 
-The gap to HIGH_WATERMARK_PERCENT prevents fetching images that would be evicted again.
+The value is below HIGH_WATERMARK_PERCENT, so that a prefetch does not trigger an eviction.
 """
 
 
@@ -101,8 +101,8 @@ def evictable_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -
 
 
 def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: frozenset[str]) -> bool:
-    # A fast path that decides most replicas. `drop_blocker` is slower, because it sorts all VMs of
-    # the node in order to name one in its message.
+    # This quick test gives the answer for most replicas. `drop_blocker` is slower, because it sorts
+    # all VMs of the node in order to name one in its message.
     if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
     return not drop_blocker(state, sha256, node, replica_nodes)
@@ -163,7 +163,7 @@ def _bytes_to_free(space: DiskSpace, wanted: Iterable[WantedImage]) -> int:
 def _last_use_ms(
     state: ClusterState, records: list[ImageRecord], node: str, replica: StoredReplica
 ) -> int:
-    """Return the later of the image's last launch on the node and the replica's time (Unix ms)."""
+    """Return when the node last started a guest from the image, or `replica.since_ms` if later."""
     launches = (state.launches.get(f"{image.name}@{node}") for image in records)
     return max(replica.since_ms, *(launch.last_ms for launch in launches if launch is not None), 0)
 

@@ -271,8 +271,8 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         state.image_rules,
         state.vms_by_node.get(node),
         state.replicas_by_node.get(node),
-        # A VM on a shared pool may fail over to this node once the VM is armed for automatic
-        # failover, so this node then needs the VM's image.
+        # A VM on shared storage may fail over to this node once automatic failover is active for
+        # the VM (the VM is "armed"). This node then needs the VM's image.
         state.armed_by_node if state.pools else None,
         state.pools,
         state.level,

@@ -67,7 +67,7 @@ class ImageReplicas:
     async def hold_imported(self, sha256: str) -> AsyncIterator[None]:
         """Keep a newly imported image in the store until the cluster has recorded it.
 
-        :raises BlixardError: as `hold`.
+        :raises BlixardError: the errors of `hold`.
         """
         async with AsyncExitStack() as stack:
             await self._run_steps(s.hold_replica(self._ports.node, sha256), stack, _ignore_progress)
@@ -88,8 +88,9 @@ class ImageReplicas:
             `ImageMover.fetch`.
         """
         async with AsyncExitStack() as stack:
-            # Below PLACING_LEVEL, the log has no command that records a fetched replica. Only an
-            # image that is already on this node can be used.
+            # While the cluster's feature level (the version that all nodes support) is below
+            # PLACING_LEVEL, there is no command that records a fetched replica. Only an image that
+            # is already on this node can be used.
             if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
@@ -101,7 +102,7 @@ class ImageReplicas:
     async def fetch_and_record(self, sha256: str, priority: Priority) -> None:
         """Fetch a replica if necessary, and record it in the cluster.
 
-        :raises BlixardError: as `hold`.
+        :raises BlixardError: the errors of `hold`.
         """
         async with self.hold(sha256, priority=priority):
             pass
@@ -134,7 +135,7 @@ class ImageReplicas:
 
         Use this for a disk that is already based on the image.
 
-        :raises BlixardError: as `hold`.
+        :raises BlixardError: the errors of `hold`.
         """
         if not await in_thread(self._ports.images.path(sha256).exists):
             async with self.hold(sha256, on_progress=on_progress):

@@ -3,9 +3,9 @@
 Each protocol is a generator that yields the next step and is sent the step's result. The tests
 (tests/reconcile) can therefore run the real steps of several nodes in every interleaving.
 
-Two rules protect a needed replica. A node reports a replica only while it holds the file. A node
-drops a replica only under an exclusive claim, which lasts from before the proposal until the file
-is removed.
+Two rules protect a needed replica. A node reports a replica only while a `Hold` protects the file
+from removal. A node drops a replica only under an exclusive `Claim`, which lasts from before the
+proposal until the file is removed.
 
 An image's manifest lists the hashes of its chunks, so that a transfer can verify each chunk.
 """
@@ -163,8 +163,8 @@ def build_fetch_request(
         )
     others = other_fetching_nodes(state, records, node)
     # Records with the same content may have manifests that use different hash functions. Prefer a
-    # manifest that several nodes have confirmed, and then the older kind (SHA-256), because nodes
-    # that got their replica earlier have that kind.
+    # manifest that several nodes have confirmed. Break a tie in favour of SHA-256, the older hash
+    # function, because nodes that fetched their replica earlier have a SHA-256 manifest.
     manifest = min(
         (str(record.manifest) for record in records if record.manifest),
         key=lambda digest: (

@@ -123,7 +123,7 @@ class VmStream:
     async def prepare_boot(self) -> None:
         """Wait until QEMU can open the export, and start recording the guest's reads.
 
-        :raises BlixardError: as `check`.
+        :raises BlixardError: the errors of `check`.
         """
         await self.check(START_WAIT_SECONDS)
         self._is_tracing, self._booted_at = True, time.monotonic()
@@ -141,7 +141,7 @@ class VmStream:
             raise BlixardError(Code.UNAVAILABLE, self._describe(), retry_after=1.0) from error
 
     async def record_trace(self) -> None:
-        """End the trace of the guest's boot, and record the trace if the image needs one."""
+        """End the trace of the guest's boot, and store it if the image needs a boot trace."""
         if not self._is_tracing or self._export is None:
             return
         self._is_tracing = False

@@ -1,7 +1,8 @@
 """Chooses the data path of a migration attempt, and connects the source to the target.
 
 A live migration uses QEMU's native TLS where that is possible and faster. Otherwise the data goes
-through the tunnel. The tunnel is opened in both cases, because it also carries the heartbeat.
+through a tunnel that Blixard opens between the two nodes. The tunnel is opened in both cases,
+because it also carries the heartbeat.
 """
 
 from __future__ import annotations

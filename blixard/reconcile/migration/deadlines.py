@@ -1,8 +1,8 @@
 """Progress deadlines of migrations, and the status message of a waiting migration. Pure.
 
-The leader fails an overdue migration itself only while the source has not begun to send the guest.
-Afterwards only the source knows where the guest is, so the leader can only tell the source to
-abort. See docs/guides/live-migration.md, "Deadlines".
+A migration is *overdue* once it has missed a deadline. Until the source begins to send the guest,
+the leader can mark an overdue migration as failed. Afterwards only the source knows where the guest
+is, so the leader can only tell the source to abort. See docs/guides/live-migration.md, "Deadlines".
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
@@ -39,7 +39,8 @@ proportion to the virtual size.
 LOCAL_MIB_PER_SECOND = 50
 """The assumed rate at which a node verifies a replica or copies changed blocks.
 
-The node reports no progress meanwhile, so the deadline must allow for the complete disks.
+The node reports no progress meanwhile, so the deadline includes the time to process the complete
+disks at this rate.
 """
 OFFLINE_SECONDS = 600.0
 """The progress deadline for an offline transfer, which ends with a slow fsync of all disks."""
@@ -49,7 +50,10 @@ UNREACHABLE_SECONDS = 10.0
 The mark may be stale, because a new leader needs a few seconds to record that it reaches the node.
 """
 CANCEL_SECONDS = 5.0
-"""How long the source has to confirm a cancellation before the leader does so instead."""
+"""How long the leader waits for the source to end a cancelled migration.
+
+The leader then ends the migration itself, unless the guest may already have left the source.
+"""
 
 
 class Stopwatch:
@@ -222,7 +226,7 @@ def _deadline_seconds(
 
 
 def _may_copy_locally(state: ClusterState, migration: OperationRecord) -> bool:
-    """Return whether a node may be preparing its files for a migration onto a replica."""
+    """Return whether a node may be preparing its files in order to reuse the target's replica."""
     vm, plan = state.vms.get(migration.vm), migration.replica
     if migration.state is _S.PREPARING:
         return vm is not None and vm.standby_on(migration.target) is not None

@@ -1,4 +1,8 @@
-"""Delays the source's part of a migration while the VM still streams its image."""
+"""Delays the source's part of a migration while the VM still streams its image.
+
+A VM *streams* its base image if the guest reads the image over NBD while the node is still fetching
+the image.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,8 @@ async def wait_for_local_image(
         stream = vms.streams.ensure(vm)
         if stream.message != reported:
             reported, transfer = stream.message, stream.transfer
-            # Report the image's bytes as progress, so that only a stalled transfer is overdue.
+            # Report the image's bytes as progress, so that the migration misses its progress
+            # deadline only if the image's transfer stalls.
             progress = (
                 None
                 if transfer is None

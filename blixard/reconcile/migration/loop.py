@@ -236,7 +236,8 @@ class _Participant:
             if operation is None:
                 return True
             if operation.overdue is not UNSET:
-                # An overdue migration may last long, and must not block other migrations.
+                # A migration that has missed its deadline can take a long time to end, and must not
+                # block other migrations meanwhile.
                 self._release_slot()
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
@@ -253,8 +254,9 @@ class _Participant:
             return Step.NOTHING
         step = next_step(operation, vm, self._ports.vms.node)
         if step is Step.RECEIVE and self.target.withdraw():
-            # An unused earlier preparation was withdrawn. Plan again on fresh state, because the
-            # guest may have arrived since the state was read.
+            # This node had already prepared for the guest, and has just withdrawn that preparation
+            # so that no source can use it. Plan again on fresh state before preparing again,
+            # because the guest may have arrived since the state was read.
             return Step.NOTHING
         if step is not Step.NOTHING:
             log = _log.debug if step is Step.WATCH else _log.info

@@ -106,7 +106,7 @@ async def expected_use(ports: ReconcilePorts, vm: VmRecord, replica: StandbyReco
 async def split_source(
     ports: ReconcilePorts, vm: VmRecord, plan: ReplicaPlanRecord, now_ms: int
 ) -> ReplicaPlanRecord:
-    """Separate the changed blocks for sending, and store the rest of the disks as a replica.
+    """Separate the changed blocks for sending, and store the source's disks as a new replica.
 
     Returns the plan with the record of that replica. Call `restore_source` if the VM stays here.
     """

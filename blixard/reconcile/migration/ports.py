@@ -48,9 +48,10 @@ class MigrationPorts:
     interface. `concurrency` limits concurrent incoming migrations. An incoming migration also waits
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
-    `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
-    `prefers_native_tls` selects native TLS even where the tunnel is faster. `on_attempt` is called
-    with the data path of each outgoing attempt. `now_ms` returns Unix time.
+    `stop_timeout_seconds` is how long a guest may take to shut down if it is stopped for the
+    migration and restarted on the target. `prefers_native_tls` selects native TLS even where the
+    tunnel is faster. `on_attempt` is called with the data path of each outgoing attempt. `now_ms`
+    returns Unix time.
     """
 
     vms: ReconcilePorts
@@ -72,7 +73,7 @@ class MigrationPorts:
         return min(filter(None, (operation.mib_per_second, self.mib_per_second)), default=0)
 
     def require_native_tls(self) -> NativeTls:
-        """Return `native_tls`. :raises BlixardError: `unavailable_error` if the node has none."""
+        """Return `native_tls`. Raise `unavailable_error` if this node does not support it."""
         if self.native_tls is None:
             raise unavailable_error(f"node {self.vms.node} does not support native TLS")
         return self.native_tls

@@ -3,6 +3,9 @@
 The source gives up the run permit only after its hypervisor confirms that the guest has left.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+
+A *migration with restart* shuts the guest down, migrates the VM offline, and starts the guest on
+the target.
 """
 
 from __future__ import annotations
@@ -62,8 +65,8 @@ transferred at that point.
 DOWNTIME_MS = 50
 """The initial downtime limit.
 
-The limit is small because QEMU uses all of it: QEMU pauses the guest as soon as the remaining
-memory can be sent in this time, even in the first pass.
+The limit is small because the actual downtime tends to reach the limit: QEMU pauses the guest as
+soon as the remaining memory can be sent in this time, even in the first pass.
 """
 ABORT_SECONDS = 5.0
 """How long each stage of an abort may take before the next, more forceful stage begins."""
@@ -122,15 +125,16 @@ class MigrationSource:
         if abort_reason(operation, vm):
             await self._abort_before_sending()
             return
-        # Record that sending begins, which makes all earlier commands for this migration stale.
-        # Otherwise a delayed command could make the target prepare again, and that would destroy a
-        # guest that has already arrived.
+        # Record that sending begins. This increments the migration's `turn` counter, so the state
+        # machine refuses any earlier command that is still in flight. Otherwise a delayed command
+        # could make the target prepare again, and that would destroy a guest that has already
+        # arrived.
         if not await self._invalidate_earlier_commands():
             return
         changes = SourceChanges(self._ports, vm, self._latest_operation)
         try:
-            # An offline migration does not touch shared disks, so a VM can leave a node that has
-            # lost the mount.
+            # Require the pools of shared disks only for a live migration. Other migrations do not
+            # touch those disks, so a VM can leave a node that has lost the mount.
             await self._ports.vms.pools.require(
                 disk
                 for disk in disks_of(self._ports.vms.state(), vm)
@@ -138,8 +142,8 @@ class MigrationSource:
             )
             if not await changes.check():
                 return
-            # The migration uses up the VM's replica on the target, which may be the last good copy.
-            # So first check that the disks here are undamaged.
+            # The migration overwrites the VM's replica on the target, which may be the last good
+            # copy. So first check that the disks here are undamaged.
             if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
                 await check_before_start(self._ports.vms, vm)
             if operation.way is MigrationWay.RESTART:
@@ -343,7 +347,7 @@ class MigrationSource:
                 self._operation = self._latest_operation()
 
     async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
-        """Abort the transfer when the migration is cancelled or overdue.
+        """Abort the transfer when the migration is cancelled or has missed a deadline.
 
         This task is cancelled when `send` returns.
 
@@ -485,12 +489,13 @@ class MigrationSource:
             except BlixardError:
                 if not await self._has_crashed():
                     raise
-                # QEMU may have exited during the live merge. The next merge does not need QEMU.
+                # QEMU may have exited during the live merge. Try again, because the disks of a
+                # stopped guest are merged without QEMU.
                 await restore_source(self._ports.vms, self._vm)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE and await self._has_crashed():
-                # Retry within this migration, because the VM's worker would not restart the crashed
-                # guest.
+                # Raise the error so that this migration retries the merge. If the merge were left
+                # to the VM's worker, the crashed guest would not be restarted.
                 raise
             _log.warning("failed to merge the disks", vm=self._vm.name, error=error.message)
             return False

@@ -1,7 +1,8 @@
 """Prepares the source for a migration onto a replica, or falls back to copying complete disks.
 
-A VM's disks are split while the changed blocks are kept in separate, temporary files for a
-migration.
+If the target has a replica of the VM's disks, the source sends only the blocks that changed since
+the replica was last updated. The source first *splits* the disks: it puts those blocks into
+separate, temporary files.
 """
 
 from __future__ import annotations
@@ -83,8 +84,9 @@ class SourceChanges:
             return False
         finally:
             await cancel_and_wait_all([splitting, waiting])
-        # Commit the record of the source's new replica before sending. If the daemon restarts, the
-        # new process may transfer the run permit, and knows only the committed plan.
+        # After the migration, the source's disks become the VM's new replica. Commit the plan that
+        # describes this replica before sending. If the daemon restarts, the new process may
+        # complete the migration, and knows only what was committed.
         operation = self._operation()
         return await advance_migration(self._ports, operation, operation.state, replica=plan)
 

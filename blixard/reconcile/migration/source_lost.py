@@ -1,9 +1,9 @@
 """Decides which side has the newest data if a migration's source lost power at the switchover.
 
 The target had the complete guest, but the source never got the confirmation. The source's
-hypervisor may then have resumed its own guest. The target knows nothing of that guest's writes, so
-the source's disks must be kept. If the source's disks were not written since, the target's copy is
-equally new and also has the guest's memory.
+hypervisor may then have resumed its own guest. If that guest wrote to its disks, the target lacks
+those writes, so the source's disks must be kept. If the source's disks have not been written since
+the transfer, the target's copy is equally new and also has the guest's memory.
 """
 
 from __future__ import annotations

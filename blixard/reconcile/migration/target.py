@@ -64,7 +64,10 @@ class MigrationTarget:
         self._layout: TargetLayout | None = None
 
     def withdraw(self) -> bool:
-        """Discard the preparation, so that no source can use it. Return whether it was unused."""
+        """Discard the preparation, so that no source can use it.
+
+        Return True if there was a preparation that had not been offered to a source yet.
+        """
         layout, self._layout = self._layout, None
         return layout is not None
 
@@ -160,13 +163,15 @@ class MigrationTarget:
         await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)
 
     async def close(self) -> None:
-        """Release the images that were held for the guest."""
+        """Stop protecting the guest's images from eviction."""
         await self._image_holds.aclose()
 
     async def _discard_stale_memory(self, vm: VmRecord) -> None:
-        """Destroy the received guest if the live migration has become a migration with restart.
+        """Destroy the received, paused guest, so that the VM boots instead of resuming.
 
-        See `blixard.state.migration.operations.has_stale_memory`.
+        This is needed if the source never confirmed a live migration and may have written to a
+        shared disk since. The received memory would not match that disk. See
+        `blixard.state.migration.operations.has_stale_memory`.
         """
         backend = self._ports.vms.backend
         observed = await backend.observe(vm.uuid)

@@ -66,7 +66,7 @@ class PoolAccess:
         return self._slots[names] if names else None
 
     async def call(self, pool: PoolRecord, key: str, work: Callable[[], T]) -> T:
-        """Run blocking `work` on a pool, or join the call with this key that is still running.
+        """Run blocking `work` on a pool. If a call with this key is running, await it instead.
 
         :raises BlixardError: UNAVAILABLE with the pool's problem, if the work fails or hangs.
         """

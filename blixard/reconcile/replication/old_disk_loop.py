@@ -99,8 +99,9 @@ class OldDiskLoop:
         if not await in_thread(ports.files(uuid).split_files):
             return
         # The migration left a replica whose files are hard links to the disks, so the merge would
-        # change that replica. The state lists the replica only if the run permit had already moved.
-        # Copy the files in that case, and otherwise remove the replica.
+        # change that replica. If the migration got as far as transferring the run permit, the state
+        # lists the replica, and its links are replaced with copies. Otherwise the replica is not
+        # needed and is removed.
         if uuid in ports.state().replicas_by_node.get(ports.node, ()):
             await ports.replicas.unshare(uuid)
         else:
@@ -125,8 +126,8 @@ class OldDiskLoop:
         # Do not wait for the VM's lock before stopping the guest, because a migration may hold the
         # lock for a long time.
         await self._destroy_guest(old_disk)
-        # Report now, because the next steps need the pools, which may be unavailable for a long
-        # time.
+        # Report any split brain now, because the next steps need the pools, which may be
+        # unavailable for a long time.
         with suppress(BlixardError):
             await self._report_split_brain(old_disk.id)
         async with ports.vm_locks.lock(old_disk.vm):
@@ -152,7 +153,7 @@ class OldDiskLoop:
     async def _destroy_guest(self, old_disk: OldDiskRecord) -> None:
         self._ports.permits.revoke(old_disk.vm)
         was_running = await self._ports.fencing.end_lost_guest(old_disk.vm)
-        if was_running is not None:  # The guard has killed the guest.
+        if was_running is not None:  # The self-fencing service has killed the guest.
             if was_running:
                 _log.error("split brain: the guard killed a running guest", vm=old_disk.name)
                 self._found_running.add(old_disk.id)

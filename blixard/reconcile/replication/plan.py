@@ -19,7 +19,7 @@ RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 """The delay after the first failure, the second, and so on; at most one replication interval."""
 
 FAILOVER_START_SECONDS = 30
-"""How long after a failover a pending start delays the initial transfers of its node."""
+"""How long a node postpones creating new replicas while a failed-over VM is still starting."""
 
 
 def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
@@ -30,7 +30,10 @@ def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
 
 
 def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether replication pauses while the disks are created, replaced, moved or deleted."""
+    """Return whether the VM's replication is paused.
+
+    Replication pauses while the disks are being created, replaced, moved or deleted.
+    """
     return (
         vm.deleting
         or vm.report.state is VmState.CREATING
@@ -43,8 +46,9 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
 def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the daemon stops the guest before a host shutdown.
 
-    A replicated guest needs the daemon to send its last writes, and a streaming guest needs the
-    daemon to serve the image during the guest's shutdown.
+    Two kinds of guests need the daemon while they shut down. For a replicated guest, the daemon
+    sends the last writes. For a guest whose base image is still being fetched, the daemon serves
+    that image over NBD.
     """
     has_replica = any(replica.is_whole for replica in vm.kept_standbys)
     needs_daemon = has_replica or vm.report.streaming is True
@@ -54,7 +58,8 @@ def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
     """Return whether a replica is up to date, and stays so until the VM is changed or started.
 
-    `vm.rest` identifies the period for which the guest has been off, and is '' while it is on.
+    `vm.rest` is a token that stays the same while the VM stays off and unchanged, and is '' while
+    the guest is on. `replica.at_rest` is the value of that token at the replica's last update.
     """
     return bool(replica.at_rest) and replica.at_rest == vm.rest
 

@@ -45,6 +45,8 @@ promptly, so conflicts matter only if the transfer makes no progress.
 _EARLY_RETRIES_MAX = 4
 """The maximum number of early retries when a checkpoint lacks a newly attached volume.
 
+An early retry takes another checkpoint without waiting for the replication interval.
+
 Retrying forever would be useless, because some guests get the volume only at their next start.
 """
 _PROGRESS_BYTES = 1 << 20

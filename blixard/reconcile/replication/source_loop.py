@@ -30,7 +30,7 @@ _log = structlog.get_logger(__name__)
 LAST_CHANGES_SECONDS = 20.0
 """How long to wait for the last changes to be replicated when a guest or the daemon stops."""
 GUEST_SHUTDOWN_SECONDS = 30.0
-"""How long guests get to shut down before their host does.
+"""How long the daemon waits for guests to shut down during a shutdown of the host.
 
 The value must leave time to send the last changes, because systemd kills blixardd after 90 s.
 """
@@ -39,7 +39,8 @@ RESYNC_SECONDS = 60.0
 UPDATE_CONCURRENCY = 4
 """The limit on concurrent updates for each replica node.
 
-Initial transfers have a separate limit of the same size.
+Initial transfers, which create a replica by copying the complete disks, have a separate limit of
+the same size.
 """
 
 

@@ -145,7 +145,8 @@ class ReplicationTargetLoop:
 
         def watched() -> tuple[object, ...]:
             # A late report from the VM's node can list a damaged replica as complete again. While
-            # such a replica is listed, watch all VMs so that the loss is reported again.
+            # such a replica is listed, watch all VMs so that this node notices such a report and
+            # reports the damage again.
             state = ports.state()
             listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
             return state.replicas_by_node.get(ports.node), state.vms if listed else None

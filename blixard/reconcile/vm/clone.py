@@ -35,9 +35,9 @@ async def clone_disks(
 
     The copy ends early if the clone is deleted or `is_closing` returns True.
 
-    :raises BlixardError: FAILED_PRECONDITION if the source is gone. A plain copy of the disk file
-        also fails with that code if the source is running or has snapshots. Errors of the
-        hypervisor's copy are passed on.
+    :raises BlixardError: FAILED_PRECONDITION if the source is gone. If `record.cloning` is unset,
+        the root disk's file is copied as it is, which fails with the same code if the source is
+        running or has snapshots. Errors of the hypervisor's copy are passed on.
     """
     assert isinstance(record.clone_of, str)
     source = ports.state().vms.get(record.clone_of)
@@ -47,8 +47,8 @@ async def clone_disks(
             f"the source VM of the clone (UUID {record.clone_of}) was deleted before its disk was "
             f"copied: delete {record.name} too",
         )
-    # Check the source again. A failed clone no longer restricts its source, so the source may have
-    # changed before a retry.
+    # Check the source again. Changes to the source VM are restricted only until the clone fails, so
+    # the source may have changed before a retry.
     cloning = record.cloning
     if (
         reason := snapshots_blocker(source)

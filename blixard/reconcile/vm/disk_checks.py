@@ -1,8 +1,8 @@
 """Checks the disks of this node's VMs after a failure and before a start, and reports damage.
 
 While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only the
-check before a requested start clears the report. A background check that passes is not enough,
-because a write to a truncated file can extend the file and hide the damage.
+check before a requested start clears the report. A successful background check does not clear the
+report, because a write to a truncated file can extend the file and hide the damage.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ async def check_before_start(ports: ReconcilePorts, vm: VmRecord) -> None:
 
     If the guest started, replication would copy the damage to the VM's replica.
 
-    A VM without a replica starts in any case, since it has nothing better to start from.
+    A VM without a replica may start despite damage, because there is no intact copy to protect.
 
     :raises BlixardError: FAILED_PRECONDITION with the damage and the remedy.
     """

@@ -37,7 +37,7 @@ PROGRESS_SECONDS = 2.0
 
 
 def has_work(disk: StoredDisk) -> bool:
-    """Return whether a disk has to move, or has an obsolete copy."""
+    """Return whether a disk has to move, or a move has left an obsolete copy to remove."""
     return disk.location.pool != disk.requested_pool or disk.location.obsolete is not None
 
 
@@ -102,8 +102,8 @@ class DiskMover:
             await ports.read_index()
             if find_disk(ports.state(), disk.ref) != disk:
                 return True
-            # After a restore of an old cluster state, the "obsolete" copy can be the disk's only
-            # file.
+            # Remove the copy only if the disk's current file exists. After a restore of an old
+            # cluster state, the copy that is recorded as obsolete can be the disk's only file.
             if not await in_thread(ports.pools.paths.disk(disk).exists):
                 return False
             await remove_copy(ports, disk, pool)
@@ -148,8 +148,9 @@ class DiskMover:
     ) -> None:
         """Run or continue the copy, and commit its result.
 
-        Only the call that follows `BeginDiskMove` may start a copy. Otherwise a delayed command
-        that abandons the move could be applied after the guest has switched to the copy.
+        Only the call that follows `BeginDiskMove` may start a copy. An earlier call may have
+        proposed to abandon the move, and that proposal may still be in flight. If a later call
+        started a new copy, the proposal could be applied after the guest has switched to that copy.
         """
         ports, target, error = self._ports, disk.location.target or "", ""
         move = self._describe(disk, vm, target, may_start=may_start)

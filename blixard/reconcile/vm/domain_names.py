@@ -1,8 +1,8 @@
 """Chooses the name of a VM's libvirt domain.
 
 A domain normally has the name of its VM. But libvirt cannot rename a domain that is running or has
-snapshots, so the domain of a renamed VM can hold a name that now belongs to another VM. That VM's
-domain then gets a substitute name until its own name is free.
+snapshots, so the domain of a renamed VM can hold a name that now belongs to another VM. The second
+VM's domain then gets a substitute name until the proper name is free.
 """
 
 from __future__ import annotations

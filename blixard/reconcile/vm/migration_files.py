@@ -26,12 +26,13 @@ _log = structlog.get_logger(__name__)
 async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
     """Merge the VM's disks if they are split, and restore its snapshots.
 
-    No proposal to transfer the VM may be in flight.
+    The caller must ensure that no proposal to give the VM to the migration's target can still be
+    committed.
     """
     files = ports.files(vm.uuid)
     if await in_thread(files.split_files):
-        # Remove the replica first, because its files are hard links to the disks that the merge
-        # changes.
+        # The split also stored the disks as a replica on this node. Remove that replica first,
+        # because its files are hard links to the disks that the merge changes.
         if not vm.recovering:
             await ports.replicas.remove(vm.uuid)
         await ports.backend.merge_changes(vm.uuid, str(files.directory))
@@ -92,6 +93,10 @@ async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def delete_own_chain(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Delete the checkpoint at which the VM's disks would have become a replica on this node."""
+    """Delete the checkpoint (dirty bitmap) that a failed migration took for this node.
+
+    If the migration had succeeded, the disks on this node would have become a replica at that
+    checkpoint.
+    """
     with suppress(BlixardError):  # An unused checkpoint only costs a dirty bitmap.
         await ports.backend.delete_chain(vm.uuid, chain_for(ports.node))

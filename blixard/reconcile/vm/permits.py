@@ -30,8 +30,9 @@ def sync_permits(
     The permit of a migrating VM is written and removed by its migration instead.
 
     :param changed: the VMs that have changed since the last successful call.
-    :param start_blocker: see `Fencing`. After a boot, an armed VM gets its permit only once the
-        guard lists the guest, because libvirt's hook checks the lease only for listed guests.
+    :param start_blocker: returns why a VM must not get its permit yet; see `Fencing`. After a host
+        boot, a VM with automatic failover must first be on the list of the self-fencing service
+        (the guard). libvirt's hook checks the node's lease only for the guests on that list.
     :raises BlixardError: UNAVAILABLE if the files cannot be updated now.
     """
     epochs = files.epochs

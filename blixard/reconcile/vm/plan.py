@@ -101,8 +101,8 @@ def plan_step(
     if observed.revision != record.config_revision and not _is_stopping(record, planned):
         return PlannedStep(step=Step.DEFINE)
     # A domain that was defined for another accelerator (KVM or emulation) is redefined before it
-    # starts. A saved guest is exempt, because it resumes with the definition that was saved with
-    # it.
+    # starts. A domain with a managed save is exempt, because the guest resumes with the definition
+    # in the save file.
     if (
         planned.step is Step.START
         and observed.other_accelerator
@@ -112,8 +112,9 @@ def plan_step(
         return PlannedStep(step=Step.DEFINE)
     if planned.step in {Step.NOTHING, Step.START} and _is_rename_due(record, observed):
         return PlannedStep(step=Step.RENAME)
-    # Grow before a start, so that the guest boots with the new size, but never delay a stop.
-    # A streaming disk may be in the middle of a copy, during which it cannot grow.
+    # Grow before a start, so that the guest boots with the new size, but never delay a stop. A disk
+    # that still reads its base image over NBD is not grown, because the block copy that switches it
+    # to the local image may be running.
     can_grow = planned.step in {Step.NOTHING, Step.START} and not observed.streaming
     if can_grow and is_disk_too_small(record, observed):
         return PlannedStep(step=Step.GROW_DISK)
@@ -203,8 +204,9 @@ def _plan_restart(
 ) -> PlannedStep:
     """Plan a restart: stop the guest, report the stop, and then start the guest.
 
-    A restart takes two power generations, and the report of the stop completes the first. After a
-    crash, that report shows whether a running guest is the old boot or the new boot.
+    A restart request increases the power generation by two. The report of the stop marks the first
+    of these generations as done. After a crash of the daemon, that report shows whether a running
+    guest has already been restarted.
     """
     if record.report.power_generation == record.power_generation - 1:
         return _plan_start(observed, stopping, now)
@@ -334,8 +336,8 @@ def boot_report(record: VmRecord, observed: Observation, console_offset: int) ->
 def failure_report(record: VmRecord, message: str) -> VmReport:
     """Return the report for a request that was given up, with the reason.
 
-    A VM is not marked as failed if its guest is on as requested. In that case only a change to the
-    guest has failed.
+    If the guest is on as requested, only a change to the running guest has failed, so the VM is not
+    marked as failed.
     """
     on = record.report.state in {VmState.RUNNING, VmState.PAUSED}
     if record.settled and on:

@@ -19,7 +19,10 @@ from blixard.state.pools.disks import StoredDisk, disks_of, has_shared_disk, roo
 async def with_disk_size(
     ports: ReconcilePorts, vm: VmRecord, observed: Observation | None
 ) -> Observation | None:
-    """Add the size of a root disk in a pool, which a backend omits because the pool may hang."""
+    """Add the root disk's size to the observation if the disk is in a pool.
+
+    The backend does not read that size, because the pool's mount may hang.
+    """
     pool = ports.state().pools.get(vm.location.pool)
     if observed is None or observed.disk_bytes is not None or pool is None:
         return observed

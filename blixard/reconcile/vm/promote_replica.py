@@ -15,9 +15,10 @@ from blixard.state.tables.operations import leftover_operation
 
 
 def has_old_files(state: ClusterState, uuid: str, node: str) -> bool:
-    """Return whether files from an earlier stay of the VM on this node still occupy its paths.
+    """Return whether the VM's paths still hold files from when the VM was last on this node.
 
-    The loops for migrations and for old disks remove those files or move them away.
+    After a migration, `MigrationLoop` removes those files. After a failover, `OldDiskLoop` moves
+    them away.
     """
     vm = state.vms.get(uuid)
     if vm is None or vm.node != node:

@@ -1,6 +1,7 @@
 """Reverts a VM to a snapshot exactly once, using two power generations.
 
-First the worker marks the domain with the request's generation, and reports the first generation as
+A revert request increases the VM's power generation by two. First the worker marks the domain by
+writing the new generation into its definition, and reports the first of the two generations as
 done. The revert then replaces the domain's definition, which removes the mark. After a crash, the
 worker knows that the revert has happened if the first generation is reported as done and the mark
 is missing. The revert is therefore never repeated. A repeat would discard the guest's work since

@@ -73,8 +73,8 @@ def _next_action(
         if exists:
             return SnapshotAction.REPORT_READY
         due = record.report.power_generation >= snapshot.after and observed.state in _STABLE_STATES
-        # Wait while the VM streams its image. The switch to the local image copies the root disk,
-        # and the copy would lack the snapshot.
+        # Wait while the guest still reads its base image over NBD. The switch to the local image
+        # copies the root disk, and the copy would lack the snapshot.
         return SnapshotAction.TAKE if due and not observed.streaming else None
     if snapshot.state is SnapshotState.DELETING:
         return SnapshotAction.REMOVE if exists else SnapshotAction.REPORT_GONE
@@ -201,7 +201,10 @@ class SnapshotReconciler:
 
 
 def _check_firmware(record: VmRecord, level: int) -> None:
-    """Refuse a snapshot that a node of an older version could receive but not revert to."""
+    """Refuse a snapshot that a node with an older version could not revert to.
+
+    The VM could migrate to such a node together with its snapshots.
+    """
     if record.spec.firmware is Firmware.UEFI and level < SNAPSHOT_MIGRATION_LEVEL:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -38,9 +38,10 @@ def may_stream(state: ClusterState, vm: VmRecord) -> bool:
         return False
     records, node = records_with_sha256(state, vm.image_sha256), state.nodes.get(vm.node)
     # Each streamed chunk is verified against a manifest (the image's list of chunk hashes).
-    # Streaming therefore needs a manifest that several nodes have confirmed. Failing that, the only
-    # manifest must come from the VM's own image record, because the guest already trusts the node
-    # that imported that image.
+    # Streaming therefore needs a manifest that several nodes have confirmed. As an exception, an
+    # unconfirmed manifest is accepted if it comes from the VM's own image record and no other
+    # record has a different manifest. That is safe, because the guest already trusts the node that
+    # imported its image.
     manifests = {str(image.manifest) for image in records if image.manifest}
     own_record = state.images.get(vm.image)
     can_verify = any(is_confirmed(records, manifest) for manifest in manifests) or (
@@ -78,8 +79,8 @@ async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Ob
 
     A failure is only shown in the VM's status, because the guest can keep running on the export.
     """
-    # During a restore, the record already names the image of the disk that will replace the current
-    # disk.
+    # Do not switch during a restore from a backup. The record then names the image of the restored
+    # disk, which may differ from the image that the current disk streams.
     if not observed.streaming or record.deleting or record.restoring is not UNSET:
         return False
     stream = ports.streams.ensure(record)

@@ -1,8 +1,11 @@
 """Copies a VM's host-local files to its shared pool, so that the VM can fail over.
 
+A shared pool is a storage pool that several hosts have mounted, for example over NFS.
+
 libvirt keeps the UEFI variables, the TPM state and the metadata of snapshots on the VM's host. The
-VM's node copies these files to the root disk's directory after each change. The copies carry the
-epoch of the run permit, so a node that has lost the VM cannot overwrite newer copies.
+VM's node copies these files to the root disk's directory after each change. The file names of the
+copies contain the epoch of the run permit, so a node that has lost the VM cannot overwrite newer
+copies.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
@@ -97,7 +100,7 @@ class FailoverFiles:
 
 
 async def take_over(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Prepare this node for a VM that has failed over from a shared pool. Safe to repeat.
+    """Prepare this node for a failed-over VM whose disks are in a shared pool. Safe to repeat.
 
     :raises BlixardError: UNAVAILABLE while a disk cannot be reached.
     """

@@ -96,8 +96,9 @@ _STEPS_WRITING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.GROW_DISK, Step
 class NextRound(NamedTuple):
     """When to run the next round: after `seconds` (None: no timeout), or when woken.
 
-    If `is_backoff` is set, only a new revision or an urgent wake-up ends the wait early, because
-    the step that has just failed can itself cause events.
+    If `is_backoff` is set, only a new revision of the VM's record or an urgent wake-up ends the
+    wait early. Other wake-ups are ignored, because the step that has just failed can itself cause
+    hypervisor events.
     """
 
     seconds: float | None = None
@@ -191,8 +192,8 @@ class VmWorker:
         self._has_no_domain = observed is None
         if observed is None or is_off(observed):
             self._stopping = None
-        # Switch to the local image before any other step, because a crash may have interrupted the
-        # switch.
+        # If the guest reads its base image over NBD and the image has arrived, switch to the local
+        # file. Do this before any other step, because a crash may have interrupted the switch.
         if observed is not None and await switch_if_stored(self._ports, record, observed):
             return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
@@ -265,7 +266,8 @@ class VmWorker:
         notes = [report.message]
         if report.state is not VmState.FAILED:
             notes.append(self._mover.note)
-        # A failed VM's message is carried over from report to report, and must not keep growing.
+        # Append nothing for a failed VM. Its message is carried over from report to report, and
+        # would grow each time.
         if observed.streaming and report.state is not VmState.FAILED:
             notes.append(streaming_message(self._ports, record, observed))
         if not is_off(observed):
@@ -382,7 +384,7 @@ class VmWorker:
 
     @asynccontextmanager
     async def _desired_domain(self, record: VmRecord) -> AsyncIterator[Domain]:
-        """Yield the VM's desired domain, and hold its images meanwhile."""
+        """Yield the VM's desired domain, and protect its images from eviction meanwhile."""
         disks = await self._prepare_disks(record)
         progress = partial(ImageProgressReporter, record, report=self._report)
         async with desired_domain(
@@ -393,7 +395,7 @@ class VmWorker:
     async def _prepare_disks(self, record: VmRecord) -> tuple[Disk, ...]:
         """Return the VM's volumes as disks, creating the files of new volumes.
 
-        :raises BlixardError: naming the volume that cannot be used.
+        :raises BlixardError: if a volume cannot be used. The message names the volume.
         """
         disks = []
         for disk in record.spec.disks:
@@ -413,10 +415,11 @@ class VmWorker:
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:
         async with self._desired_domain(record) as domain:
-            # Require the disk again here. `virsh undefine --remove-all-storage` can remove it just
-            # after `check_root_disk_exists` has passed, and a new, empty disk would then be
-            # replicated over the good replica.
-            # A disk that has changed its pool or its host is never created again either.
+            # Set `must_exist` if the VM has a replica, although `check_root_disk_exists` has
+            # already passed. `virsh undefine --remove-all-storage` can remove the disk just after
+            # that check, and a new, empty disk would then be replicated over the good replica. Also
+            # set `must_exist` if the disk has moved to another pool, or is shared and has passed to
+            # another host.
             has_moved = record.location.turn or (record.location.is_shared and record.permit_epoch)
             overlay = replace(domain.overlay, must_exist=record.has_copy or bool(has_moved))
             backend = self._ports.backend
@@ -512,7 +515,8 @@ class VmWorker:
         if self._has_no_domain:
             new_report = without_domain(new_report)
         if self._ports.state().level < SAVED_LEVEL:
-            # A node with an older version would drop this field, so the states would diverge.
+            # A node with an older version would drop this field, so the replicated state would
+            # differ between nodes.
             new_report = replace(new_report, saved=UNSET)
         if self._ports.state().level < PLATFORM_LEVEL:
             new_report = replace(new_report, machine=UNSET, platform=UNSET)
