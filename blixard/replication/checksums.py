@@ -1,9 +1,9 @@
 """The checksum of each block of a replica's disk, in a sparse file. Every function blocks.
 
-Block N has its checksum at byte ``16 * N``: the first 16 bytes of the BLAKE3 of the block, padded
-with zeros to 64 KiB. An entry of zeros means that the disk has no data of its own in that block. A
-hole in the file reads as such entries. The file therefore grows with the disk's data and not with
-its virtual size.
+Block N has its checksum at byte ``16 * N``: the first 16 bytes of the block's BLAKE3 hash. A block
+that is shorter than 64 KiB is padded with zeros before it is hashed. An entry of zeros means that
+the disk has no data of its own in that block. A hole in the file reads as such entries. The file
+therefore grows with the disk's data and not with its virtual size.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ ZERO_BLOCK_CHECKSUM = checksum(b"")
 class ChecksumFile:
     """The open checksum file of one disk; it is created if it is missing.
 
-    :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Within the
+    :param image_bytes: the virtual size of the disk's base image; 0 for a volume. Within the
         image's size, a block that was never written shows the image's data, so a zeroed block needs
         an entry. Beyond that size, unwritten blocks and zeroed blocks both read as zeros.
     """

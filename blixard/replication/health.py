@@ -1,8 +1,8 @@
 """Stores the known integrity of a replica in a file beside the replica's index file.
 
-The data is not in the index, because the index must stay readable by version 0.10.0. That version
-deletes this file and the checksum files when it opens a replica, so those files cannot become stale
-during a downgrade. Every function blocks.
+The data is not in the index, because Blixard 0.10.0 must still be able to read the index after a
+downgrade. That version deletes this file and the checksum files when it opens a replica, so those
+files cannot become stale during a downgrade. Every function blocks.
 
 A scrub reads a whole replica and compares each block with its checksum.
 """
@@ -50,7 +50,7 @@ def file_stamp(path: Path) -> FileStamp:
 
 
 def read(directory: Path) -> ReplicaHealth:
-    """Read the health record. The record holds no guest data, so its loss only causes a scrub."""
+    """Read the health record. Losing the record only causes a scrub, and loses no guest data."""
     try:
         return msgspec.msgpack.decode((directory / HEALTH_FILE).read_bytes(), type=ReplicaHealth)
     except (FileNotFoundError, msgspec.DecodeError, UnicodeError):

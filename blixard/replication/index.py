@@ -103,7 +103,8 @@ class ReplicaCheckpoint(Value, frozen=True):
 class PartialCheckpoint(Value, frozen=True):
     """A partly received checkpoint. `owed` has the missing extents, by disk key.
 
-    Data for a disk of the complete replica is in `delta`. Data for new disks is in their files.
+    If a disk is part of the complete replica, its received data goes to `delta`, so that the
+    complete replica stays intact. The data of a new disk goes directly to that disk's file.
     """
 
     point: ReplicaCheckpoint
@@ -163,7 +164,7 @@ def read(directory: Path) -> ReplicaIndex:
 
 
 def verify(directory: Path) -> None:
-    """Compare the index with its checksum, if it has one. Version 0.10.0 wrote none.
+    """Compare the index with its checksum, if any. Blixard 0.10.0 wrote no checksum.
 
     :raises ReplicaDamagedError: if they differ.
     """

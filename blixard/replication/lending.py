@@ -36,8 +36,9 @@ from blixard.replication.verifying import verify_all
 async def lend(
     replica: Replica, backend: ChangesBackend, point: ReplicaCheckpoint, writable: Collection[str]
 ) -> None:
-    """Check a loaded replica that is complete at `point`, and let a migration write to its disks.
+    """Check a loaded replica, and let a migration write to its disks.
 
+    :param point: the replica's newest completely received checkpoint.
     :param writable: the keys of the disks that the migration will write.
     :raises ReplicaDamagedError: if the replica is damaged.
     """
@@ -91,7 +92,10 @@ def unshare_disks(replica: Replica) -> None:
 async def create_from_disks(
     replica: Replica, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
 ) -> None:
-    """Fill an empty replica with links to unchanging disk files, which are given by disk key."""
+    """Fill an empty replica with hard links to disk files that are no longer being written.
+
+    The files are given by disk key: `ROOT_DISK_KEY` or a volume's UUID.
+    """
     disks = {
         key: DiskFile(file=f"disk-{secrets.token_hex(8)}.qcow2", size_bytes=disk.size_bytes)
         for key, disk in point.disks.items()

@@ -43,8 +43,9 @@ class _Message(msgspec.Struct, frozen=True, array_like=True, tag=True):
 class Has(_Message, frozen=True):
     """The replica node's state, which it sends first.
 
-    `whole` is its complete checkpoint, and `size_bytes` is the replica's disk usage. `newest` is
-    the checkpoint to continue from, and `owed` has the extents that `newest` still lacks.
+    `whole` is the newest checkpoint that the node has received completely, and `size_bytes` is the
+    replica's disk usage. `newest` is the checkpoint to continue from, and `owed` has the extents
+    that `newest` still lacks.
     """
 
     whole: ReplicaCheckpoint | None
@@ -56,7 +57,7 @@ class Has(_Message, frozen=True):
 class Plan(_Message, frozen=True):
     """The extents that the sender will send for a checkpoint. Disks in `new` are sent in full.
 
-    The boot state follows, unless the replica node has it.
+    The message's body is the boot state, unless the replica node already has the same boot state.
     """
 
     point: ReplicaCheckpoint

@@ -64,8 +64,8 @@ async def receive(
             plan, boot_state = await _request_plan(connection, replica, usable_index, epoch)
             if usable_index is not replica.index:
                 # Discard an unusable replica only after the plan has arrived, because the replica
-                # may be the VM's last data. The plan shows that the sender has intact disks to
-                # replace the replica.
+                # may be the last copy of the VM's data. The plan shows that the sender has intact
+                # disks to replace the replica.
                 await store.discard(replica)
             async with store.mark_if_damaged(replica):
                 await _receive_checkpoint(connection, replica, plan, boot_state, check_permit)
@@ -78,7 +78,7 @@ async def receive(
 
 
 async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> ReplicaIndex:
-    """Return the replica's index if a sender can build on it, or else an empty index."""
+    """Return the replica's index if an incremental update is possible, or else an empty index."""
     try:
         await store.load(replica)
         if replica.index.sealed is None:
@@ -95,7 +95,7 @@ async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> Repl
 async def _request_plan(
     connection: ReplicationConnection, replica: Replica, index: ReplicaIndex, epoch: int
 ) -> tuple[Plan, bytes]:
-    """Tell the sender what it can build on; return its plan and the boot state that follows."""
+    """Tell the sender what this node already has. Return the sender's plan and boot state."""
     size = 0 if index.whole is None else await in_thread(replica.size_bytes)
     missing = {} if index.arriving is None else index.arriving.owed
     await connection.send(

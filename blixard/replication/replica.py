@@ -182,7 +182,8 @@ class Replica:
 
         The disks in `new_disks` get new files, and the others keep their files.
 
-        :raises BlixardError: CONFLICT if an incremental disk has no base here.
+        :raises BlixardError: CONFLICT if the sender offers only the changes of a disk, and this
+            replica has no earlier version of that disk to apply them to.
         """
         previous = self.index.newest
         disks = {}
@@ -348,7 +349,7 @@ class Replica:
 
 
 def _with_scrub_requested(health: ReplicaHealth) -> ReplicaHealth:
-    """Return the health record changed to request a scrub from the beginning."""
+    """Return a copy of the health record that requests a scrub from the beginning."""
     return replace(health, verified_at=0.0, position=None)
 
 

@@ -41,7 +41,7 @@ STALL_SECONDS = 10.0
 The timeout is short because other jobs, such as backups, cannot read the disks during the wait.
 """
 FIRST_MESSAGE_SECONDS = 60.0
-"""Timeout for the replica node's first message; the node may still be merging."""
+"""Timeout for the replica node's first message; the node may be merging earlier changes."""
 SYNC_SECONDS = 600.0
 """Timeout for the replica node to make the data durable. This wait blocks no other job."""
 _EXTENTS_MAX = 256
@@ -118,7 +118,7 @@ async def send(
 def _has_base(
     base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, DiskReader]
 ) -> bool:
-    """Return whether the replica has a base for every disk that is read incrementally."""
+    """Return whether the replica has an earlier version of each incrementally read disk."""
     base_disks = {} if base is None else base.disks
     if disks[ROOT_DISK_KEY].incremental and base is not None and base.image != vm.image_sha256:
         return False

@@ -61,7 +61,7 @@ class ReplicaStore:
     """The replicas on this node. All methods raise only BlixardError.
 
     A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
-    stay until an intact source replaces them: they may be the last data of the VM.
+    stay until an intact source replaces them: they may be the last copy of the VM's data.
 
     :param image_path: maps an image's SHA-256 to its file. A root disk needs its base image there.
     """
@@ -160,7 +160,7 @@ class ReplicaStore:
             return point.checkpoint, files
 
     async def take_back(self, uuid: str) -> None:
-        """Undo the writes of a failed migration to the replica, if the replica was lent."""
+        """Undo the writes of a failed migration to the replica, if `lend` was called for it."""
         if await self._is_lent(uuid):
             async with self.open_replica(uuid) as replica:
                 await self.load(replica)
@@ -168,14 +168,14 @@ class ReplicaStore:
     async def create_from_disks(
         self, uuid: str, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
     ) -> int:
-        """Store unchanging disk files as the VM's replica, and return the replica's size."""
+        """Store disk files that are no longer written as the VM's replica. Return its size."""
         async with self.open_replica(uuid) as replica:
             await self.discard(replica)
             await lending.create_from_disks(replica, point, files, boot_state)
             return await in_thread(replica.size_bytes)
 
     async def unshare(self, uuid: str) -> None:
-        """Copy the files that a replica shares with a VM's disks, so that the disks may change."""
+        """Replace a replica's hard links to the VM's disks with copies, so the disks may change."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica:
                 await self.load(replica)
@@ -264,10 +264,11 @@ class ReplicaStore:
     async def promote(self, vm: VmRecord, volumes: Collection[str]) -> ReplicaCheckpoint:
         """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
-        The replica is verified first, even if it is marked as damaged, because the read error
-        behind the mark may have been transient. Everything is durable on return. The call is
-        idempotent, so repeat it after a crash or an error. Afterwards a sender can write the
-        replica only if its run permit is newer than the permit in `vm`.
+        The replica is verified first. A replica that is marked as damaged is still promoted if it
+        passes, because the read error that caused the mark may have been transient. Everything is
+        durable on return. The call is idempotent, so repeat it after a crash or an error.
+        Afterwards a sender can write the replica only if its run permit is newer than the permit in
+        `vm`.
 
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.

@@ -31,7 +31,9 @@ _CONCURRENT_READS = 4
 
 
 async def verify_all(replica: Replica, point: ReplicaCheckpoint) -> None:
-    """Merge the deltas of a loaded replica that is complete at `point`, and verify all its data.
+    """Merge the deltas of a loaded replica, and verify all its data.
+
+    `point` is the replica's newest completely received checkpoint.
 
     :raises ReplicaDamagedError: if the replica is damaged.
     """
@@ -43,7 +45,7 @@ async def verify_all(replica: Replica, point: ReplicaCheckpoint) -> None:
 async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: int) -> int:
     """Continue or begin the scrub of a loaded replica, and return the number of bytes read.
 
-    :param point: the checkpoint at which the replica is complete.
+    :param point: the replica's newest completely received checkpoint.
     :raises ReplicaDamagedError: if the replica is damaged.
     """
     # The checksums describe the disk files, so the deltas are verified and merged first.
