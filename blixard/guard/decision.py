@@ -1,5 +1,6 @@
 """Decides which guests to freeze, thaw and kill, and whether to feed the watchdog. Pure.
 
+The guard freezes a guest by sending SIGSTOP to its QEMU process, and thaws the guest with SIGCONT.
 A *guarded* guest may run only until the node's lease expires. A *lost* guest belongs to a VM that
 has moved to another node. A guest is *forbidden* while it must not run.
 """

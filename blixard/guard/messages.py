@@ -1,5 +1,7 @@
 """The two messages between blixardd and the guard, and their formats. Pure.
 
+The guard is the service that freezes or kills a node's guests when the node's lease expires.
+
 The instructions are lines of words, because libvirt's hook, a shell script, also reads them::
 
     boot BOOT_ID
@@ -39,8 +41,9 @@ class Instructions(NamedTuple):
     :param watchdog: None while the node needs no fencing.
     :param guarded: the UUIDs of the guests that may run only until the deadline.
     :param lost: the UUIDs of the guests whose VMs now belong to other nodes.
-    :param shared: the listed guests that have disks on shared pools. They are killed at the
-        deadline, because a frozen process may still have writes under way.
+    :param shared: the guests in `guarded` or `lost` that have disks on shared storage. They are
+        killed instead of frozen at the deadline, because a frozen process may still have writes
+        under way.
     """
 
     serial: int = 0
@@ -58,10 +61,12 @@ class Status(NamedTuple):
     :param device: the open watchdog device, or ''.
     :param timeout_seconds: the timeout that the device reports, or 0 if no device is open.
     :param error: why the requested watchdog does not work, or ''.
-    :param frozen: the guests that the guard keeps stopped. A guest need not have a process.
+    :param frozen: the guests that the guard keeps stopped. A guest can be in this set even if it
+        has no QEMU process.
     :param alive: the lost guests whose processes still exist.
     :param found_running: the lost guests that were running when the guard killed them.
-    :param stopping: the guard is about to exit, and asks blixardd to disarm the VMs.
+    :param stopping: the guard is about to exit, and asks blixardd to turn off automatic failover
+        for the node's VMs.
     :param kills_shared: the guard enforces `Instructions.shared`, which older versions ignore.
     """
 

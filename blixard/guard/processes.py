@@ -80,8 +80,9 @@ def combined_state(thread_states: Collection[bytes]) -> ProcessState:
     """Return the state of a process, given the state letters of its threads.
 
     A thread that waits for a disk stops only after that wait. Once another thread has stopped, the
-    kernel does not let the waiting thread return to user space, so the process counts as stopped. A
-    slow disk therefore does not cause a watchdog reset.
+    kernel does not let the waiting thread return to user space, so the process counts as stopped.
+    Otherwise a slow disk would make fencing appear to have failed, and the watchdog would reset the
+    host.
     """
     live = set(thread_states) - _EXITED
     if live & _STOPPED:

@@ -1,4 +1,8 @@
-"""Carries out the guard's decisions. The caller calls `Guard.check` every `CHECK_SECONDS`."""
+"""Carries out the guard's decisions. The caller calls `Guard.check` every `CHECK_SECONDS`.
+
+The guard is the service that freezes (SIGSTOP) or kills a node's guests when the node's lease
+expires. If that fails, the guard stops feeding the watchdog, which then resets the host.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +92,8 @@ class Guard:
         self._send(signal.SIGSTOP, processes, decision.freeze)
         self._send(signal.SIGKILL, processes, decision.kill)
         self._send(signal.SIGCONT, processes, decision.thaw)
-        # A decision from before the deadline must not feed the watchdog after the deadline.
+        # If the lease has expired since `decide` was called, the guests are not fenced yet, so do
+        # not feed the watchdog.
         is_outdated = lease_holds(instructions, now) != lease_holds(instructions, self._clock())
         if decision.feed and not is_outdated:
             self._feed()
@@ -103,7 +108,7 @@ class Guard:
             _log.warning(_describe("thawed", thawed))
 
     def request_disarm(self) -> None:
-        """Ask blixardd to disarm its VMs, because the guard is about to exit."""
+        """Ask blixardd to turn off automatic failover, because the guard is about to exit."""
         self.status = self.status._replace(stopping=True)
 
     def kill_guests(self) -> bool:
@@ -160,7 +165,8 @@ class Guard:
         watchdog = self._watchdog
         if watchdog.is_open and self.instructions.guarded and self.status.timeout_seconds:
             # Do not reconfigure the watchdog while guests are guarded. The leader computes its wait
-            # before a failover from the timeout that is recorded in the lease.
+            # before a failover from the timeout that is recorded in the lease. With a longer
+            # timeout, the host could still be running when its VMs fail over.
             return
         if watchdog.is_open and request.device != self.status.device:
             self.status = self.status._replace(device="", timeout_seconds=0)

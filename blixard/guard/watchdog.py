@@ -1,9 +1,9 @@
 """Operates a Linux watchdog device. Source: Documentation/watchdog/watchdog-api.rst.
 
 The kernel restarts the timer when the device is opened, configured or closed, and not only when the
-watchdog is fed. The guard therefore opens and configures the device only while feeding is allowed.
-The guard also gives a duplicate of the descriptor to systemd, so that a restart of the guard does
-not close the device.
+watchdog is fed. The guard (the self-fencing service) therefore opens and configures the device only
+while feeding is allowed. The guard also gives a duplicate of the file descriptor to systemd, so
+that a restart of the guard does not close the device.
 """
 
 from __future__ import annotations
