@@ -21,7 +21,10 @@ class CheckResult(NamedTuple):
 
 
 async def check(login: Login, host_ids: Sequence[str]) -> CheckResult:
-    """Check that the BMC reports "on" and one of the IDs of a host that is known to be running."""
+    """Check that the BMC belongs to a host that is known to be running.
+
+    The BMC must report one of the `host_ids`, and must report that the power is on.
+    """
     if not host_ids:
         return CheckResult(
             BmcState.MISMATCH,

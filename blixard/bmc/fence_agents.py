@@ -16,7 +16,10 @@ STATUS_TIMEOUT_SECONDS = 20.0
 POWER_OFF_WAIT_SECONDS = 20
 """How long the agent waits for the power to go off."""
 _STATUS_ANSWERS = {(0, "Status: ON"): True, (2, "Status: OFF"): False}
-"""The exit code alone is not enough, because 2 also means that the agent rejected its options."""
+"""Whether the power is on, by the agent's exit code and output.
+
+The exit code alone is not enough, because 2 also means that the agent rejected its options.
+"""
 
 
 async def is_on(login: Login) -> bool:

@@ -88,7 +88,8 @@ async def run_program(
         raise login.error(f"no response within {timeout_seconds:g} s") from None
     finally:
         if process.returncode is None:
-            # Kill the whole group, so that an agent's ipmitool cannot cut the power later.
+            # Kill the whole process group. A fence agent may have started ipmitool, which could
+            # otherwise cut the power after this call has failed.
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
