@@ -83,7 +83,10 @@ def newest_sample_ms(now_ms: int) -> int:
 
 
 def window_ms(usage_range: UsageRange, now_ms: int) -> tuple[int, int]:
-    """Return the starts of the first and the last step of a range."""
+    """Return the start times of the first and the last step of a range, such as the last day.
+
+    A step is the interval that one point of the history covers.
+    """
     step_ms = usage_range.step_seconds * 1000
     end_ms = newest_sample_ms(now_ms) // step_ms * step_ms
     return end_ms - (usage_range.steps - 1) * step_ms, end_ms

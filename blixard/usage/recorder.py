@@ -41,7 +41,7 @@ READ_TIMEOUT_SECONDS = 3.0
 CLEANUP_SECONDS = 60.0
 """The time between two searches for the history of deleted VMs."""
 BACKLOG_MAX = 60
-"""The number of sampling rounds that wait in memory while the disk hangs."""
+"""The maximum number of sampling rounds that are buffered in memory while the disk hangs."""
 
 _INTERVAL_MS = USAGE_SAMPLE_SECONDS * 1000
 
@@ -125,7 +125,8 @@ class UsageRecorder:
         node, at_ms = self._ports.node, newest_sample_ms(self._ports.now_ms())
         counters, vms, samples = await self.read_counters(), self._ports.state().vms, {}
         for subject, reading in counters.items():
-            # During a migration both nodes have a guest. Only the VM's current node records it.
+            # During a migration both nodes have a guest. Only the VM's current node records the
+            # usage.
             if subject == HOST or ((vm := vms.get(subject)) is not None and vm.node == node):
                 usage = usage_between(self._previous.get(subject), reading, at_ms=at_ms, node=node)
                 if usage is not None:

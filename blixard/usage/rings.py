@@ -1,4 +1,7 @@
-"""Defines the format of a history file, which has one ring of records per range. Does no I/O.
+"""Defines the format of a usage history file. Does no I/O.
+
+A *range* is a period that can be queried, such as the last hour or the last week. Each range is
+divided into *steps* of equal length, and has a ring buffer with one record per step.
 
 ::
 
@@ -8,9 +11,9 @@
 A record is its step number (Unix time divided by the step's length), its number of samples, the
 averages of `blixard.usage.rates.MEASURES` as 32-bit floats, and a CRC-32, all little-endian.
 
-Each record is valid on its own, so the file needs no header and no recovery. A record that is
-zero, torn or from another format fails its checksum, and is a gap. The open records are adjacent,
-so that a sample usually changes only two pages of the file.
+Each record is valid on its own, so the file needs no header and no recovery. A record that is zero,
+torn or from another format fails its checksum, and appears as a gap in the history. The open
+records are adjacent, so that a sample usually changes only two pages of the file.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ class _Record(NamedTuple):
 def writes_for(open_records: bytes, sample: Usage) -> list[tuple[int, bytes]]:
     """Return the writes, as offset and data, that add a sample to a file.
 
-    The open records come last, so that a crash between two writes loses only the new sample.
+    The open records are written last, so that a crash between two writes loses only the new sample.
 
     :param open_records: the first `OPEN_RECORDS_BYTES` of the file.
     """
