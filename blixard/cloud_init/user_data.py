@@ -97,7 +97,8 @@ def _mime_problems(text: str) -> Iterator[str]:
         parts = [part for part in message_from_string(text).walk() if not part.is_multipart()]
     except RecursionError:
         return
-    # If Blixard appended the second part, the user wrote only one, so messages omit part numbers.
+    # If the second part holds Blixard's generated settings, the user wrote only the first part, so
+    # the messages omit part numbers.
     has_generated_part = len(parts) == 2 and parts[1].get_filename() == PART_NAME
     texts = {}
     for number, part in enumerate(parts[:_PARTS_MAX], 1):

@@ -45,7 +45,7 @@ class InvalidYaml(Exception):
 def parse_root(text: str) -> yaml.Node | None:
     """Return a document's root node; None if it is empty.
 
-    :raises InvalidYaml: naming the line.
+    :raises InvalidYaml: if the text is not valid YAML. The message has the line number.
     """
     try:
         node: yaml.Node | None = yaml.compose(text, Loader=_Loader)
