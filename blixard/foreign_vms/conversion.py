@@ -27,7 +27,7 @@ EXPLICIT_FIELDS = frozenset(
 )
 """Fields that the import always sets, even to an empty value.
 
-Setting them explicitly prevents a guest OS preset from changing them.
+If these fields were left unset, the defaults for the guest's operating system could change them.
 """
 
 _NAME_MAX = BY_NAME["name"].maximum
@@ -38,7 +38,8 @@ _MODELS = {model.value: model for model in NicModel}
 def name_for(machine: Machine) -> str:
     """Derive a valid VM name.
 
-    :raises BlixardError: INVALID_ARGUMENT if nothing usable remains.
+    :raises BlixardError: INVALID_ARGUMENT if the machine's name has no characters from which a
+        valid name can be built.
     """
     letters = unicodedata.normalize("NFKD", machine.name[:1000].casefold())
     plain = "".join(char for char in letters if not unicodedata.combining(char))

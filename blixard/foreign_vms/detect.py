@@ -29,7 +29,8 @@ def read(data: bytes, root_disk: str = "") -> Machine:
 
     :param root_disk: the label or file name of the disk to boot from, instead of the reader's
         choice.
-    :raises BlixardError: INVALID_ARGUMENT, with the problem and its location.
+    :raises BlixardError: INVALID_ARGUMENT if the description cannot be imported. The message states
+        the problem and its location.
     """
     if len(data) > DESCRIPTION_MAX:
         raise description_error(f"it has more than {DESCRIPTION_MAX} bytes")

@@ -70,7 +70,7 @@ def hard_disks(root: Element) -> list[Element]:
 def read(root: Element) -> Machine:
     """Read a <domain> element.
 
-    :raises BlixardError: INVALID_ARGUMENT.
+    :raises BlixardError: INVALID_ARGUMENT if the domain cannot be imported.
     """
     if problem := platform_problem(root):
         raise description_error(problem)

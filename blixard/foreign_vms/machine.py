@@ -158,7 +158,7 @@ def sanitize(text: str) -> str:
 def parse_number(text: str, label: str) -> int:
     """Parse a non-negative integer.
 
-    :raises BlixardError: INVALID_ARGUMENT, naming `label`.
+    :raises BlixardError: INVALID_ARGUMENT for any other text. The message calls the value `label`.
     """
     digits = text.strip()
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):

@@ -60,7 +60,7 @@ class Manifest:
     def add(self, data: bytes) -> None:
         """Read a manifest file.
 
-        :raises BlixardError: INVALID_ARGUMENT.
+        :raises BlixardError: INVALID_ARGUMENT if the manifest is malformed.
         """
         if len(data) > BYTES_MAX:
             raise description_error(f"its .mf file has more than {BYTES_MAX} bytes")
@@ -107,7 +107,7 @@ class Manifest:
         """Compare a file's hashes with all its checksums.
 
         :param file: what to call the file in the error.
-        :raises BlixardError: INVALID_ARGUMENT.
+        :raises BlixardError: INVALID_ARGUMENT if a checksum does not match.
         """
         for algorithm, expected in self._checksums_for(names):
             actual = digests.get(algorithm)

@@ -50,7 +50,7 @@ _NO_ADDRESS = 1 << 32
 def read(root: Element) -> Machine:
     """Read an <Envelope> element.
 
-    :raises BlixardError: INVALID_ARGUMENT.
+    :raises BlixardError: INVALID_ARGUMENT if the VM cannot be imported.
     """
     is_legacy = is_version_0_9(root)
     try:

@@ -78,13 +78,16 @@ _OPTIONS = {
     "tpmstate0": (*_VOLUME_OPTIONS, "version"),
     "vga": ("type",),
 }
-"""The recognized options of other settings. The first option may be given without its name."""
+"""The recognized options of the settings that are not data disks or NICs.
+
+A configuration may omit the name of each setting's first option.
+"""
 
 
 def read(text: str) -> Machine:
     """Read a configuration.
 
-    :raises BlixardError: INVALID_ARGUMENT.
+    :raises BlixardError: INVALID_ARGUMENT if the configuration cannot be imported.
     """
     settings, notes, sections = _parse_settings(text)
     _check_importable(settings)

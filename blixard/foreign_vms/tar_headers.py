@@ -101,8 +101,8 @@ def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
     """Yield the files of an archive of `size` bytes, without reading their content.
 
     :param read: ``read(offset, length)`` returns bytes of the archive.
-    :raises BlixardError: INVALID_ARGUMENT. A truncated member is yielded before the error is
-        raised.
+    :raises BlixardError: INVALID_ARGUMENT if the archive is malformed or truncated. A truncated
+        member is yielded before the error is raised.
     """
     parser, offset = HeaderParser(), 0
     while offset < size and any(block := read(offset, BLOCK_BYTES)):

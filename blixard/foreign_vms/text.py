@@ -19,7 +19,7 @@ _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 def decode_text(data: bytes) -> str:
     """Decode text in any of the encodings that editors and shells commonly write.
 
-    :raises BlixardError: INVALID_ARGUMENT.
+    :raises BlixardError: INVALID_ARGUMENT if the data is not text.
     """
     try:
         return text_files.decode(data)
@@ -30,7 +30,8 @@ def decode_text(data: bytes) -> str:
 def parse_xml(text: str) -> Element:
     """Parse XML and return the root. Namespaces are stripped, as they vary between exporters.
 
-    :raises BlixardError: INVALID_ARGUMENT, with the line.
+    :raises BlixardError: INVALID_ARGUMENT if the XML is malformed or exceeds a limit. A syntax
+        error is reported with its line number.
     """
     # Namespace processing stays off: it copies the namespace's URI into every name, so memory
     # would grow with the product of the URI's length and the number of names.

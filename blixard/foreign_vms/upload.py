@@ -44,7 +44,7 @@ class DiskSample(NamedTuple):
     def decode(cls, data: bytes) -> DiskSample:
         """Parse a ``.sample`` member.
 
-        :raises BlixardError: INVALID_ARGUMENT.
+        :raises BlixardError: INVALID_ARGUMENT if the member has the wrong length.
         """
         size = int.from_bytes(data[: _SIZE.size], "big")
         head_end = _SIZE.size + min(size, HEAD_BYTES)

@@ -1,4 +1,4 @@
-"""Finds the cluster network with the VLANs that an imported interface had on its old host."""
+"""Finds a network for an imported NIC, with the same VLANs as on the NIC's old host."""
 
 from __future__ import annotations
 
