@@ -78,7 +78,9 @@ class CallAuthorizer:
             actions += backup_actions(state, call)
             self._authorizer.check_actions(state, principal, call.method.key, (), actions)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
-            try:  # a wrong host_is_off causes a split brain, so require the failover permission
+            # If host_is_off is set while the host is still running, the VM runs twice (split
+            # brain). The field therefore requires the same permission as a failover.
+            try:
                 check(state, principal, policy.Permission.MEMBER_WRITE, resources, _FAILOVER_METHOD)
             except BlixardError as error:
                 message = (

@@ -13,7 +13,8 @@ CONCURRENCY_PER_CALLER = {Effect.READ: 8, Effect.REPLICATED: 32}
 """Maximum number of concurrent calls per caller.
 
 The limit for changes is higher because concurrent changes are written to the consensus log
-together, which raises throughput. Concurrent reads gain nothing and delay other callers.
+together, which raises throughput. Running more reads concurrently would not raise throughput, and
+would delay other callers.
 """
 
 _LIMITED_PRINCIPAL_KINDS = frozenset({"token", "certificate", "link", "oidc"})

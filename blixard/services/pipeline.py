@@ -166,7 +166,7 @@ class Pipeline:
                 yield item
 
     def _stream_vm(self, call: Call) -> VmRecord | None:
-        """Return the VM of a stream if a tenant transfer could end the caller's access to it."""
+        """Return a stream's VM if moving the VM to another tenant could end the caller's access."""
         if not call.principal.tenants or call.method.service != "VmService":
             return None
         record = named_records(call, self.context_for(call.principal).state).get(SUBJECT_FIELD)
@@ -244,9 +244,10 @@ class Pipeline:
         """Return the given request ID, or a new ID if none was given.
 
         A request ID contains a timestamp, and results are stored only for a limited time window. An
-        ID outside that window is rejected, because a retry could no longer be recognized. A
-        generated ID always gets a timestamp inside the window, even if a clock that ran ahead has
-        moved the window into the future.
+        ID outside that window is rejected, because a retry could no longer be recognized. The
+        window follows the timestamps of committed changes, so a clock that once ran ahead can have
+        moved the window into the future. Even then, a generated ID gets a timestamp inside the
+        window.
         """
         now_ms, window_ms = self._node_ctx.now_ms(), self._node_ctx.state.result_window_ms
         from_ms = earliest_accepted_ms(self._node_ctx.state, now_ms)
@@ -282,8 +283,8 @@ class Pipeline:
                 "will be accepted",
                 field="request_id",
             )
-        # `from_ms`, the start of the window, can be in the future. Accept timestamps near it too,
-        # because another node may have generated the ID with that timestamp.
+        # `from_ms`, the start of the window, can be in the future. Accept timestamps near `from_ms`
+        # too, because a forwarding node then uses `from_ms` in the IDs that it generates.
         if issued_ms - max(now_ms, from_ms) > FUTURE_SLACK_MS:
             ahead_ms = issued_ms - now_ms
             raise invalid(
@@ -305,7 +306,7 @@ class Pipeline:
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
     def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
-        """Return the principal of an API or enrolment token, and count the call against its rate.
+        """Return the principal of an API or enrolment token, and apply the caller's rate limit.
 
         A transport calls this once per call, before reading or decoding the rest of the request.
         """
@@ -317,7 +318,7 @@ class Pipeline:
     def authenticate_certificate(
         self, certificate: bytes, *, rate_limited: bool = True
     ) -> Principal:
-        """Return the principal of a client certificate (DER); count the call against its rate."""
+        """Return the principal of a client certificate (DER), and apply the caller's rate limit."""
         claimed = _read_caller_certificate(certificate)
         record = self._node_ctx.state.tokens.get(claimed.id)
         principal = identity.from_certificate(claimed, record, now_ms=self._node_ctx.now_ms())
@@ -385,9 +386,9 @@ class Pipeline:
 def request_digest(call: Call, secrets: SecretBox) -> str:
     """Return a hash of the call's method, caller and request.
 
-    This digest binds a request ID to its request. It is stored, so secrets such as user-data are
-    replaced by keyed fingerprints. With a plain hash, anyone who knew the rest of the request could
-    guess passwords offline.
+    The digest is stored with the request ID, to detect a different request that reuses the ID.
+    Because the digest is stored, secrets such as user-data are replaced by keyed fingerprints. With
+    a plain hash, anyone who knew the rest of the request could guess passwords offline.
     """
     request: Any = call.request
     if isinstance(request, JoinClusterRequest):

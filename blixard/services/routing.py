@@ -171,7 +171,7 @@ class Router:
         return is_only_raft_member and len(self._node_ctx.state.members) <= 1
 
     async def _run_on_leader_or_locally(self, call: Call) -> Value:
-        """Run the call on the leader, which has the newest information, or else locally."""
+        """Run the call on the leader, which has the newest state. If that fails, run it locally."""
         status = self._membership.status()
         if status.leader and not status.is_leader and not call.entry_node:
             with suppress(BlixardError):

@@ -1,4 +1,7 @@
-"""Warns when a call names a tenant that does not exist yet, because that may be a typo."""
+"""Warns when a call names a tenant that does not exist yet, because that may be a typo.
+
+A tenant is never created explicitly, so a mistyped name would silently start a new tenant.
+"""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ Other methods that need the same permissions, such as ListEnrolments, are delibe
 
 
 def effective_principal(principal: Principal, method: str) -> Principal:
-    """Return the principal, with `delegated` cleared unless the method can be delegated."""
+    """Return the principal, with `delegated` cleared for a method outside `DELEGATED_METHODS`."""
     if not principal.delegated or method in DELEGATED_METHODS:
         return principal
     return replace(principal, delegated=False)
@@ -42,7 +42,7 @@ def effective_principal(principal: Principal, method: str) -> Principal:
 def is_visible(token: TokenRecord, tenants: Collection[str]) -> bool:
     """Return whether a token is visible to a caller scoped to `tenants` (empty: all).
 
-    A scoped caller sees only tokens whose tenants are a subset of its own.
+    A scoped caller sees a token only if the token's tenants are a subset of the caller's tenants.
     """
     return not tenants or (token.tenants is not UNSET and set(token.tenants) <= set(tenants))
 
@@ -128,7 +128,10 @@ def name_conflict_outcome(
 
 
 def _is_named_in_policies(state: ClusterState, name: str) -> bool:
-    """Return whether a policy mentions the name. Such a policy could grant the new token rights."""
+    """Return whether any policy mentions a token name.
+
+    A new token with that name could gain rights from such a policy.
+    """
     return any(f'{name}"' in record.text for record in state.policies.values())
 
 

@@ -57,7 +57,7 @@ class OidcProvider:
         self._cache: dict[str, tuple[float, dict[str, Any]]] = {}
 
     async def check(self) -> None:
-        """Check as much of the configuration as is possible without a user."""
+        """Check the parts of the configuration that can be checked without a user signing in."""
         await in_thread(self._read_client_secret)
         await self._cached((await self._metadata()).jwks_uri)
 

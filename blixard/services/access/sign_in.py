@@ -189,7 +189,8 @@ class SignIn:
     @asynccontextmanager
     async def _attempt(self, address: str, command: type[Value]) -> AsyncIterator[None]:
         """Count a failed sign-in against its IP address's rate limit, and audit the failure."""
-        # Charge first and refund later, so that concurrent attempts cannot exceed the limit.
+        # Count the attempt as a failure now, and undo that if it succeeds. If attempts were counted
+        # only after they failed, many concurrent attempts could exceed the limit.
         source = Principal(kind="token", name=_network_of(address), role=None)
         try:
             self._failures.charge(source, time.monotonic())

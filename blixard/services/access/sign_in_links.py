@@ -127,7 +127,7 @@ def _check_not_wider(caller: Principal, role: Role, tenants: tuple[str, ...]) ->
 def _check_policies_unaffected(
     state: ClusterState, caller: Principal, role: Role, tenants: tuple[str, ...]
 ) -> None:
-    """Refuse a link with a lower role or fewer tenants if the change may affect a policy.
+    """Refuse a link whose lower role or fewer tenants may change which policies apply.
 
     For example, an operator creates a link with the role viewer. A `forbid` policy for operators
     would not apply to that session. A `permit` policy for the caller's name would still apply, and

@@ -118,6 +118,7 @@ class TokenService:
 
 def _token_reply(ctx: CallContext, token_id: str) -> r.TokenReply:
     record = ctx.node_ctx.state.tokens.get(token_id)
-    if record is None:  # a revoked session is removed at the next sign-in
+    # The record of a revoked browser session may be gone, because the next sign-in removes it.
+    if record is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no token {token_id}", field="id")
     return r.TokenReply(token=views.token(record))

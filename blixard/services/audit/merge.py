@@ -35,7 +35,9 @@ async def merge_events(
     unreachable: Iterable[str],
     now_ms: int,
 ) -> ReplyStream:
-    """Yield local events and remote denials in order, then a placeholder per failed node.
+    """Yield this node's events and the other nodes' denials, in order.
+
+    The stream ends with a placeholder event for each node whose log could not be read.
 
     :param unreachable: the nodes that are already known to be unreachable.
     """
@@ -92,7 +94,11 @@ async def _oldest_first(readers: Sequence[_Reader], limit: int | None) -> _Event
 
 
 async def _newest_first(readers: Sequence[_Reader], limit: int | None) -> _Events:
-    """Yield the newest events. A node of an older version sends all its events, oldest first."""
+    """Yield the newest `limit` events, newest first.
+
+    Every reader is read to its end, because a node of an older version sends all its events, oldest
+    first.
+    """
     newest: list[tuple[int, int, int, AuditEvent]] = []
     for source, first in enumerate(await _first_events(readers)):
         event = first

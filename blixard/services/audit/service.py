@@ -84,7 +84,7 @@ class AuditService:
     async def verify_audit(
         self, ctx: CallContext, request: r.VerifyAuditRequest
     ) -> r.VerifyAuditReply:
-        """Verify both hash chains and report the first broken record of each."""
+        """Verify the hash chains of changes and of denials. Report the first bad record of each."""
         chains = await in_thread(lambda: read_audit_log(ctx.node_ctx.audit.verify))
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
@@ -97,8 +97,9 @@ def _matching_events(
 ) -> Iterator[AuditEvent | None]:
     """Yield the events to list, and None for each skipped event. Blocking.
 
-    The caller reads in batches and can be cancelled only between batches. Each None counts toward a
-    batch, so that a cancelled call does not read the rest of the log.
+    The caller reads in batches and can be cancelled only between batches. Each None counts toward
+    the size of a batch. Without the Nones, a filter that matches few events would let a cancelled
+    call read the rest of the log in a single batch.
     """
     # The filters `vm` and `from_index` need a forward read: `vm` follows a VM's renames in order,
     # and `from_index` reads on from a position in the log.
@@ -150,8 +151,9 @@ def read_audit_log(step: Callable[[], T]) -> T:
 def record_denied(node_ctx: NodeContext, call: Call, error: BlixardError) -> None:
     """Record a denied call in the audit log.
 
-    A denied change is always recorded. A denied read is recorded if it names another tenant, if it
-    concerns backups, or if it concerns an existing resource in a cluster with policies.
+    A denied request for a change is always recorded. A denied read is recorded if it names another
+    tenant, if it concerns backups, or if it concerns an existing resource in a cluster with
+    policies.
     """
     existing = audit_resource(call, node_ctx.state)
     resource = _resource_name(call) if existing is None else f"{existing.kind}/{existing.name}"

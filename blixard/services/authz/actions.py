@@ -97,7 +97,8 @@ def _create_vm_actions(state: ClusterState, body: c.CreateVm, called: str) -> It
 
 def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
     yield from _new_vm_actions(state, body.vm, called)
-    if (old := restores.replaced_vm(state, body)) is not None:  # the old VM's data is lost
+    # The restore overwrites an existing VM, whose data is lost.
+    if (old := restores.replaced_vm(state, body)) is not None:
         yield Action(called, resource_of(old), required=True)
         if old.node != body.vm.node:
             yield from (
@@ -138,7 +139,9 @@ def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> It
     yield from _disk_actions(state, record.spec, body.spec, vm, update)
     if body.home is not UNSET:
         yield Action(update, vm)
-        if body.home:  # the VM will be migrated to its new home node
+        # A VM's home node is the node that it is later migrated back to, so setting a home node
+        # also counts as a migration to that node.
+        if body.home:
             on_target = replace(vm, node=body.home)
             yield from (
                 Action(method, on_target, implied=True)
@@ -348,9 +351,10 @@ def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], It
 
 
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
-    """Yield the implied actions of a call on backups. The call fails if a policy forbids one.
+    """Yield the implied actions of a call on backups.
 
-    Whether the call is permitted at all is checked separately, on the VMs of the backups.
+    The call fails if a policy forbids any of these actions. Whether the call is permitted at all is
+    checked separately, on the VMs of the backups.
     """
     request = call.request
     for backup in call.backups or ():
@@ -366,8 +370,9 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
         if isinstance(
             request, r.RestoreVmDiskRequest | r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest
         ):
-            # A new volume or a file holds the VM's data but not the VM's name and labels, so
-            # policies no longer protect that data. The call therefore also counts as an export.
+            # A volume or file that is restored from a backup holds the VM's data but not the VM's
+            # name and labels, so policies no longer protect that data. The call therefore also
+            # counts as an export.
             vm = current_vm(state, backup.uuid)
             for resource in (recorded, *(() if vm is None else (resource_of(vm),))):
                 yield Action("VmService/RestoreVm", resource, implied=True)

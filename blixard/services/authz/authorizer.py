@@ -90,7 +90,7 @@ class Authorizer:
     def has_policies_for(self, state: ClusterState, principal: Principal) -> bool:
         """Return whether any policies apply to the principal."""
         # Policies do not apply to a principal without a role, such as a host that is joining the
-        # cluster, because they must not grant that host more access.
+        # cluster, because a policy must not grant that host more access.
         return (
             bool(state.policies)
             and principal.kind not in POLICY_EXEMPT_KINDS
@@ -130,11 +130,12 @@ class Authorizer:
     ) -> None:
         """Check that the principal may perform the actions of a call.
 
-        The check fails if a policy forbids any of the actions. If the called method itself is not
-        permitted, each action must be permitted instead, except for `implied` actions. A `required`
-        action must always be permitted.
+        The check fails if a policy forbids any of the actions. If the caller has permission for the
+        called method, only the actions marked `required` need a permission of their own. If the
+        caller lacks that permission, every action needs its own, except side effects (marked
+        `implied`).
 
-        :param resources: the resources on which the call was authorized at admission.
+        :param resources: the resources on which the call was authorized when it arrived.
         :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
         """
         unpermitted = [
@@ -154,7 +155,7 @@ class Authorizer:
     def _is_allowed_on_any_node(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> bool:
-        """Return whether a new resource, which is not placed yet, is allowed on any node."""
+        """Return whether at least one node is allowed for a new resource that has no node yet."""
         if resource.node or not resource.name or resource.kind not in {"vm", "volume"}:
             return False
         candidates = (replace(resource, node=node) for node in state.nodes)
@@ -199,7 +200,7 @@ class Authorizer:
         action: str,
         permission: Permission | None = None,
     ) -> BlixardError:
-        """Build the error for a denial. It names `policy_name`, or else the built-in rule."""
+        """Build the error for a denial by a policy or, without `policy_name`, a built-in rule."""
         needed_permission = permission or Permission(BY_KEY[action].permission)
         if not policy_name:
             try:

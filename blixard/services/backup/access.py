@@ -99,7 +99,10 @@ def authorization_key(backup: VmBackup) -> VmBackupKey:
 
 
 def with_unreadable(listing: BackupListing, store: str) -> list[VmBackup]:
-    """Return all backups found. An unreadable backup has only the fields from its file name."""
+    """Return the readable and the unreadable backups of a listing.
+
+    For an unreadable backup, only the fields that its file name contains are set.
+    """
     unreadable = (
         VmBackup(id=label.id, name=label.name, uuid=label.uuid, store=store)
         for label in listing.unreadable

@@ -100,7 +100,7 @@ async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
 def fencing_required_error(observation: str, vm_name: str) -> BlixardError:
     """Return the error for a missing `host_is_off`.
 
-    :param observation: what was observed.
+    :param observation: describes the node's outage; the error message starts with this text.
     """
     return BlixardError(
         Code.FAILED_PRECONDITION,

@@ -44,8 +44,8 @@ from blixard.services.views import records as views
 class RestoreService:
     """The RestoreVm handler.
 
-    :param import_tracker: keeps the restored image from being removed as an orphan until the image
-        has a record.
+    :param import_tracker: protects the restored image's file from the cleanup that removes files
+        without an image record.
     """
 
     def __init__(self, import_tracker: ImportTracker) -> None:
@@ -169,7 +169,7 @@ def _label_warnings(
 def _check_same_target(
     node_ctx: NodeContext, request: r.RestoreVmRequest, target: VmRecord | None
 ) -> None:
-    """Check that `target`, the VM to replace, has not lost its name to another VM meanwhile."""
+    """Raise if the name of the VM to replace now belongs to a VM other than `target`."""
     current = node_ctx.state.vm(request.new_name or request.name) if request.replace else None
     if current is not None and (target is None or target.uuid != current.uuid):
         raise BlixardError(
@@ -226,7 +226,7 @@ async def _decrypt_user_data(
 
 
 async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestorePlan) -> None:
-    """Reject the restore if files of an orphaned VM with the same UUID are still on this node."""
+    """Reject the restore if this node has leftover files of a VM with the same UUID."""
     directory = node_ctx.files.vm(restore_plan.uuid).directory
     record = node_ctx.state_machine.state.vms.get(restore_plan.uuid)
     if (record is None or record.node != node_ctx.node) and await in_thread(directory.exists):

@@ -186,9 +186,9 @@ class StagedRestore:
         self.may_be_committed = False
 
     async def commit(self, propose: Callable[[], Awaitable[T]]) -> T:
-        """Finish the staged files and propose their command.
+        """Finish the staged files, and propose the command that records the restore.
 
-        :raises BlixardError: if it fails.
+        :raises BlixardError: if either step fails.
         """
         await _run_file_io(self.staging.finish)
         self.may_be_committed = True
@@ -199,7 +199,7 @@ class StagedRestore:
             raise
 
     async def keep_only_volumes(self) -> None:
-        """Remove the staging directory after a restore of volumes alone, and keep those volumes."""
+        """Remove the staging directory but keep the volumes, for a restore that creates no VM."""
         recorded = {volume.uuid for volume in self._node_ctx.state_machine.state.volumes.values()}
         await _run_file_io(partial(self.staging.discard, recorded))
 
@@ -222,7 +222,7 @@ async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator
 
 
 async def remove_leftovers(node_ctx: NodeContext) -> None:
-    """Remove the files of restores that were interrupted by a crash or whose command was lost."""
+    """Remove the files of restores that crashed or whose command was never committed."""
     stale = await _run_file_io(partial(find_stale, node_ctx.files.vms))
     stale = [staging for staging in stale if staging.id not in _restores_in_progress]
     if not stale:

@@ -77,7 +77,8 @@ class RestorePlan:
         """
         node_ctx, old = self._ctx.node_ctx, self._vm_to_replace(state)
         fenced_vm = old if self._fence else None
-        # On another node, the VM keeps only the addresses that are valid there.
+        # A VM whose host is off moves to this node, and keeps only the addresses that are valid
+        # here.
         local_vm = (
             old
             if fenced_vm is None
@@ -170,9 +171,9 @@ class RestorePlan:
         return old.owner
 
     def _vm_to_replace(self, state: ClusterState) -> VmRecord | None:
-        """Return the VM to replace, if any.
+        """Return the VM that the restore replaces, or None if the restore creates a new VM.
 
-        :raises BlixardError: if a conflict prevents that.
+        :raises BlixardError: if the restore conflicts with an existing VM.
         """
         current, original = state.vm(self._name), self._original_vm
         if original is None:
@@ -230,7 +231,7 @@ class RestorePlan:
     def _adapt_networks(
         self, state: ClusterState, spec: VmSpec, old: VmRecord | None
     ) -> tuple[VmSpec, tuple[str, ...]]:
-        """Return the spec with usable security groups and interfaces, and warnings."""
+        """Adapt the spec's security groups and interfaces. Return the new spec and any warnings."""
         starts, node = self._request.power is Power.RUNNING, self._ctx.node_ctx.node
         spec, warnings = networks.omit_missing_groups(state, spec, self._tenant, starts=starts)
         nic_warnings: tuple[str, ...] = ()

@@ -42,8 +42,8 @@ from blixard.services.views import records as views
 class VolumeRestoreService:
     """The RestoreVmDisk handler.
 
-    :param import_tracker: keeps the base image of a root disk from being removed as an orphan while
-        the restore reads the image.
+    :param import_tracker: protects a root disk's base image while the restore reads it. The image
+        may have no record, and a cleanup removes image files without a record.
     """
 
     def __init__(self, import_tracker: ImportTracker) -> None:
@@ -146,7 +146,7 @@ async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> O
 def _with_volume_tenant(
     ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup
 ) -> CallContext:
-    """Return a context in which a new volume gets the requested tenant, or else the backup's."""
+    """Return a context that sets a new volume's tenant: as requested, or as in the backup."""
     tenant = request.tenant or backup.tenant
     validate.tenant(tenant)
     check_may_act_for(ctx, tenant)

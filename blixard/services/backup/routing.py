@@ -45,9 +45,9 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
 async def should_open_store_locally(node_ctx: NodeContext, call: Call, node: str) -> bool:
     """Return whether `node` has just failed, so that this node should open the store instead.
 
-    `node` is the result of `store_node`. That function falls back to the local node too, but only
-    once the state records the node as unreachable. There is no fallback if the caller named the
-    node, or if a VM is replaced in place.
+    `node` is the result of `store_node`. `store_node` also falls back to this node, but only after
+    the cluster state has recorded the outage. This function probes `node`, and so covers the time
+    until then. There is no fallback if the caller named the node, or if a VM is replaced in place.
     """
     request: Any = call.request
     if call.entry_node or request.node or getattr(request, "replace", False):

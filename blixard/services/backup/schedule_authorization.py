@@ -33,7 +33,7 @@ class SchedulePolicies:
     async def deletable(
         self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
     ) -> tuple[list[VmBackup], BlixardError | None]:
-        """Return the backups that the schedule's author may delete, and a denial for the rest.
+        """Return the backups that the author may delete, and an error if any backup is denied.
 
         :raises BlixardError: PERMISSION_DENIED if a policy protects all backups of the VM.
         """

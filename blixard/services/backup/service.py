@@ -168,16 +168,19 @@ async def verify_vm_backups(
 async def delete_vm_backups(
     ctx: CallContext, request: r.DeleteVmBackupsRequest
 ) -> r.DeleteVmBackupsReply:
-    """Record the deletion in the audit log, then delete. A retry finishes any remaining work."""
+    """Record the deletion in the audit log, and then delete the backups.
+
+    A retry finishes an interrupted deletion.
+    """
     ctx.check_level(BACKUPS_LEVEL)
     store, backups = ctx.node_ctx.backups.resolve_name(request.store), []
     if request.backups:
         backups = with_unreadable(
             await resolve_backups(ctx, store, request.name, request.backups), store
         )
-    # Do not authorize here if no backups were found. That is normal for a retry, because the first
-    # call deleted them. `commit` recognizes a retry. If the call is not a retry, `commit`
-    # authorizes it.
+    # Do not authorize here if no backups were found. A retry normally finds none, because the first
+    # call deleted them. `commit` returns the stored outcome for a retry, and authorizes any other
+    # call.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()
     decision = Decision(

@@ -37,7 +37,7 @@ from blixard.state.placement import capacity
 from blixard.state.results import find_outcome
 
 CONFLICTS_MAX = 16
-"""How often `commit` tries a change that conflicts with concurrent changes, before it fails."""
+"""The maximum number of attempts that `commit` makes while concurrent changes conflict."""
 
 
 UNKNOWN_OUTCOMES_MAX = 5
@@ -69,9 +69,9 @@ class CallAuthorizer(Protocol):
 class CallContext(Struct, frozen=True, kw_only=True):
     """The context of one call. The state in `node_ctx` shows only the caller's tenants.
 
-    `digest` returns the hash that binds the request ID to the request. The hash is computed only
-    when needed, and is empty for methods that do not change the replicated state. `warnings`
-    collects the capacity warnings caused by the call's commands.
+    `digest` returns a hash of the request, which detects a different request that reuses the
+    request ID. The hash is computed only when needed, and is empty for methods that do not change
+    the replicated state. `warnings` collects the capacity warnings caused by the call's commands.
     """
 
     node_ctx: NodeContext
@@ -85,7 +85,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         self.authorizer.reauthorize(self.node_ctx, self.call)
 
     def denial(self, method: Method, request: Value) -> BlixardError | None:
-        """Return the error that would deny this caller another call, or None if it is allowed.
+        """Return the error that the caller would get for another call, or None if it is allowed.
 
         The other call is not made, and a denial is not recorded in the audit log.
         """
@@ -120,10 +120,11 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return None if outcome is None else self._check_outcome(outcome)
 
     async def commit(self, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
-        """Decide on the newest state and propose the command, retrying after conflicts.
+        """Build a command with `decide` from the newest state, and propose the command.
 
-        Return None if nothing needed to change. In that case nothing is stored: the request ID
-        stays unused, and a retry is evaluated against the state at that time.
+        If a concurrent change conflicts with the command, both steps are repeated. Return None if
+        nothing needed to change. In that case nothing is stored: the request ID stays unused, and a
+        retry is evaluated against the state at that time.
 
         :raises BlixardError: the error from `decide`, or the reason the command was rejected.
         """
@@ -300,7 +301,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return requested
 
     def new_owner(self) -> str | UnsetType:
-        """Return the tenant of a new resource, in the form that records store.
+        """Return the tenant to store in a new resource's record; UNSET for the default tenant.
 
         :raises BlixardError: if the caller must name a tenant, or a node does not support tenants.
         """
@@ -318,6 +319,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return self._requested_tenant or ("" if clone_of else default_tenant(self.call.principal))
 
     def check_level(self, level: int) -> None:
-        """Raise FAILED_PRECONDITION unless all nodes run a version with this feature level."""
+        """Raise FAILED_PRECONDITION unless all nodes support `level`.
+
+        `level` is a feature level: a number that increases when a release adds features.
+        """
         if reason := feature_levels.level_blocker(self.node_ctx.state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason)

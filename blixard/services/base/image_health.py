@@ -47,8 +47,8 @@ class ImageHealthReporter:
         if (not damaged) not in recorded:  # no record needs to change
             return False
         outcome = await self.propose(c.ReportImage(sha256=sha256, node=self.node, damaged=damaged))
-        # If the report was rejected, the last image record with this content was deleted meanwhile,
-        # and there is nothing to log.
+        # Log the damage only if the report was accepted. A rejection means that the last image
+        # record with this content was deleted meanwhile.
         if outcome.code is None and damaged:
             intact = source_nodes(records_with_sha256(self.state(), sha256))
             remedy = (

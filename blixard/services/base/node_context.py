@@ -68,7 +68,7 @@ class NodeContext:
     image_ports: ImagePorts
     backup_ports: BackupPorts
     guest_ports: Callable[[], GuestPorts]
-    """Returns the guest ports. Raises UNAVAILABLE while a starting node has no hypervisor yet."""
+    """Returns the dependencies for acting on guests. Raises UNAVAILABLE without a hypervisor."""
 
     @property
     def state(self) -> ClusterState:

@@ -39,8 +39,8 @@ class PendingPlacements:
         """Run `decide` on a state that includes the pending placements.
 
         If `decide` fails, it runs again without the pending placements, because they may overstate
-        the load. A placement that has just been applied is counted twice, and a pending placement
-        may still be rejected.
+        the load in two ways. A placement that has just been applied is briefly counted both in the
+        state and as pending. Also, a pending placement may still be rejected.
         """
         if self._loads:
             with suppress(BlixardError):

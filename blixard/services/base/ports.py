@@ -75,9 +75,9 @@ class UiUrls:
 class ClusterPorts:
     """The dependencies of the handlers for membership, joining and certificates.
 
-    `membership` is None if the consensus engine does not manage membership. `incarnation` comes
-    from this node's log, and increases each time the cluster is recovered from lost quorum or
-    restored from a backup. `hardware_id` is the setting ``node.hardware_id``.
+    `membership` is None if the consensus engine does not manage membership. `incarnation` is a
+    counter from this node's consensus log. It increases each time the cluster is recovered from
+    lost quorum or restored from a backup. `hardware_id` is the setting ``node.hardware_id``.
     """
 
     membership: Membership | None

@@ -101,7 +101,9 @@ def needs_backup_lookup(call: Call, state: ClusterState) -> bool:
         return False
     tenants = call.principal.tenants
     if tenants and getattr(request, "tenant", "") not in {"", *tenants}:
-        return False  # the call is denied regardless of the store's content
+        # The request names a tenant outside the caller's scope, so the call is denied whatever the
+        # store contains.
+        return False
     ids = getattr(request, "backups", ()) or getattr(request, "backup", "")
     return bool(ids) or (bool(request.name) and state.vm(request.name) is None)
 
@@ -201,7 +203,8 @@ def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
     """
     requested_tenant = getattr(call.request, "tenant", "")
     if call.method.resource is ResourceKind.BACKUPS:
-        return  # the current owner of the name need not be the owner of the backup
+        # A backup may belong to a different tenant than the VM that now has the same name.
+        return
     if not requested_tenant or call.method.resource not in {ResourceKind.VM, ResourceKind.VOLUME}:
         return
     kind, name, record = _FINDERS[call.method.resource](state, call.request)
@@ -222,7 +225,7 @@ def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
 def new_owner(principal: Principal, requested: str) -> str:
     """Return a new resource's tenant.
 
-    :raises BlixardError: INVALID_ARGUMENT if ambiguous.
+    :raises BlixardError: INVALID_ARGUMENT if the caller has several tenants and named none.
     """
     if tenant := requested or default_tenant(principal):
         return tenant

@@ -1,6 +1,6 @@
-"""Writes the YAML texts for diffs, with the same output as PyYAML but about fifty times faster.
+"""Writes the YAML that diffs compare. The output is PyYAML's, produced about fifty times faster.
 
-Every ApplyVm call and every dry run produces such texts, and PyYAML's pure-Python emitter would
+Every ApplyVm call and every dry run produces such YAML, and PyYAML's pure-Python emitter would
 dominate the time for a call. This module writes documents that contain only plain values. That
 covers nearly all documents, and any other document is passed to PyYAML.
 """

@@ -139,7 +139,7 @@ async def enter_cluster(ctx: CallContext, request: r.EnterClusterRequest) -> r.E
 async def join_unchecked(
     cluster_switch: ClusterSwitch, request: r.EnterClusterRequest
 ) -> r.EnterClusterReply:
-    """Join a cluster without checking for data loss.
+    """Join a cluster without checking whether this node has data that it would lose.
 
     :raises BlixardError: if joining fails.
     """
@@ -148,8 +148,8 @@ async def join_unchecked(
     except BlixardError as error:
         if error.code not in _CALL_ERROR_CODES:
             raise
-        # The error comes from this node's call to the other cluster. Change its code, because the
-        # client would otherwise think that its own call to this node was refused or timed out.
+        # The error comes from this node's call to the other cluster. Change the error code, because
+        # the client would otherwise think that its own call to this node was refused or timed out.
         raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
     return r.EnterClusterReply(
         cluster_id=identity.cluster_id, name=identity.name, id=identity.number

@@ -28,9 +28,9 @@ POLL_SECONDS = 0.1
 
 
 def require_membership(node_ctx: NodeContext) -> Membership:
-    """Return the membership interface.
+    """Return the consensus engine's interface for membership changes.
 
-    :raises BlixardError: UNSUPPORTED if the engine has none.
+    :raises BlixardError: UNSUPPORTED if the engine does not manage membership.
     """
     if node_ctx.cluster_ports.membership is None:
         raise BlixardError(
@@ -197,7 +197,8 @@ def require_member(state: ClusterState, name: str) -> MemberRecord:
 def check_local_node(node_ctx: NodeContext, name: str) -> None:
     """Check that `name` is empty or this node; the router forwards calls for other members.
 
-    :raises BlixardError: NOT_FOUND if there is no such member; UNAVAILABLE for another member.
+    :raises BlixardError: NOT_FOUND if there is no such member; UNAVAILABLE if `name` is another
+        member.
     """
     if name not in ("", node_ctx.node):
         member = require_member(node_ctx.state, name)
@@ -209,9 +210,9 @@ def check_local_node(node_ctx: NodeContext, name: str) -> None:
 async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
     """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
-    :raises BlixardError: FAILED_PRECONDITION, if that is still so after `QUORUM_WAIT_SECONDS`. The
-        wait is needed because a newly elected leader has had no responses from its followers yet,
-        so they all look unreachable.
+    :raises BlixardError: FAILED_PRECONDITION if too few voters are still reachable after waiting
+        for `QUORUM_WAIT_SECONDS`. The wait is needed because a newly elected leader has had no
+        responses from its followers yet, so they all look unreachable.
     """
     deadline = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS
     while reason := _quorum_loss_reason(raft, member):

@@ -56,7 +56,7 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
 
 
 def _overcommit_warnings(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
-    """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
+    """Yield a warning for each exceeded limit. Exceeding a limit never stops a running guest."""
     consequence = (
         "no more VMs can start on the node"
         if rules.enforced

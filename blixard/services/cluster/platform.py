@@ -40,7 +40,8 @@ async def raise_platform(ctx: CallContext, request: r.RaisePlatformRequest) -> r
         return Decision(body=None if same else c.PutPlatform(platform=newest))
 
     if request.dry_run:
-        ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
+        # Raise if a different request has used this request ID, as the real call would.
+        ctx.stored_outcome()
         body = decide(ctx.node_ctx.state).body
         ctx.dry_run(body)
         return _reply(ctx.node_ctx.state, changed=body is not None)

@@ -15,8 +15,8 @@ _DATA_RESOURCES = frozenset(ResourceKind) - {ResourceKind.CLUSTER, ResourceKind.
 def check_runs_on_witness(state: ClusterState, node: str, method: Method) -> None:
     """Refuse a call that needs a hypervisor, an image store or the cluster's keys.
 
-    :raises BlixardError: UNAVAILABLE for a call that the next leader will run; otherwise
-        FAILED_PRECONDITION.
+    :raises BlixardError: UNAVAILABLE if the call must run on the leader. A witness that is elected
+        transfers leadership, so a retry can succeed. FAILED_PRECONDITION for other refused calls.
     """
     if method.effect is Effect.READ or method.service == "SessionService":
         return

@@ -93,7 +93,7 @@ async def stream_across_migrations(
 async def _stream_from_node(
     call: Call, run_call: Callable[[Call], AsyncGenerator[Value, None]]
 ) -> AsyncGenerator[Value, None]:
-    """Yield the items from one node, retrying at first if the guest has only just arrived there."""
+    """Yield the console items from one node. Just after a migration, retry opening the console."""
     now = asyncio.get_running_loop().time
     deadline = now() + RECONNECT_TIMEOUT_SECONDS if _is_continuation(call.request) else now()
     while True:

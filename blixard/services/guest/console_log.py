@@ -21,7 +21,8 @@ class LogReader:
 
     The files of a rotated log are identified by inode, because their names change. A file stays
     open until its end is reached, so that its inode cannot be reused meanwhile. The file is then
-    closed, because an open file delays the inotify event for the removal of its directory.
+    closed, because inotify does not report the removal of a directory while a file in that
+    directory is open.
 
     :param offset: the byte offset at which to start, in the file with the inode number `inode`.
     :param inode: 0 selects the newest file. If `offset` is also 0, reading starts at the beginning
@@ -64,7 +65,7 @@ class LogReader:
 
     @property
     def offset(self) -> int:
-        """The offset in the current file at the time the end was last reached."""
+        """The offset in the current file at which `read` last reached the end of the log."""
         return self._offset
 
     def close(self) -> None:

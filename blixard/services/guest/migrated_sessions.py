@@ -17,7 +17,7 @@ STATE_WAIT_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""
 
 _GUEST_ERROR_FIELDS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
-"""An error about one of these request fields shows that the guest was still on this node."""
+"""The request fields whose errors show that the guest responded, and so had not migrated."""
 
 
 async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
@@ -53,8 +53,8 @@ async def migration_errors(
 ) -> AsyncIterator[None]:
     """Enclose a guest operation, and replace its error if a live migration caused the failure.
 
-    :param consequence: the part of the message that tells the caller the consequences and what to
-        do.
+    :param consequence: the part of the message that tells the caller how the migration affected the
+        operation, and what to do.
     :param reason: the reason of the error that is raised.
     """
     try:

@@ -9,7 +9,11 @@ from blixard.services.base.context import CallContext
 
 
 async def renew_lease(ctx: CallContext, request: r.RenewLeaseRequest) -> r.RenewLeaseReply:
-    """Commit a renewal of the calling node's lease."""
+    """Commit a renewal of the calling node's lease.
+
+    A node holds a lease so that its VMs with high availability may run. If the lease expires, those
+    VMs can fail over to other nodes.
+    """
     node = ctx.call.entry_node
     if node not in ctx.node_ctx.state.nodes:
         raise BlixardError(Code.PERMISSION_DENIED, "only nodes of the cluster can renew a lease")

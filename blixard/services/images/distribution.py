@@ -157,7 +157,10 @@ def require_image(state: ClusterState, name: str, version: str) -> ImageRecord:
 def _check_selectors(
     state: ClusterState, selectors: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
-    """Return the selectors after checking that named nodes exist. A label may match no node yet."""
+    """Return the selectors after checking that each named node exists.
+
+    A label selector is accepted even if no node has the label yet.
+    """
     for selector in selectors:
         is_valid = (
             "=" in selector

@@ -132,8 +132,8 @@ class ImageImportService:
         if (reply := await self._reply_without_transfer(ctx, request, sums)) is not None:
             yield last_item(reply)
             return
-        # Identify the partial download by its checksum if there is one, because a signed URL can
-        # change while the file stays the same.
+        # Identify the partial download by its checksum if there is one, and not by its URL, because
+        # a signed URL can change while the file stays the same.
         key = _resume_key(ctx, "fetch", str(sums) if sums else request.url)
         with rename_error_fields(source="url", size="url"):
             async with self._import_tracker.track_import():
@@ -244,7 +244,10 @@ class ImageImportService:
 def _reply_if_on_other_nodes(
     ctx: CallContext, request: ImportRequest, record: ImageRecord
 ) -> r.ImageReply | None:
-    """Return a no-change reply if other nodes have the image and its checksum came from a URL.
+    """Return a no-change reply, or None if the image must be imported on this node.
+
+    The reply is returned if other nodes have the image and the request gives the URL of a checksum
+    list.
 
     Normally a client first calls ApplyVmImage with the checksum, to learn whether the cluster has
     the image. If the client then imports an existing image anyway, it wants a replica on this node.
@@ -259,7 +262,10 @@ def _reply_if_on_other_nodes(
 
 
 def _resume_key(ctx: CallContext, kind: str, subject: str) -> str:
-    """Return the key for resuming an import. It includes the caller, so others cannot resume it."""
+    """Return the key that identifies a partial import.
+
+    The key includes the caller's identity, so that no other caller can resume the import.
+    """
     principal = ctx.call.principal
     return "\0".join((principal.describe(), *principal.tenants, kind, subject))
 

@@ -1,4 +1,4 @@
-"""Removes image files that no image record refers to.
+"""Removes orphans: image files that no image record refers to. One cleanup run is a sweep.
 
 An import stores the file first and commits the record afterwards. In between, the file must not be
 treated as an orphan, not even by the cleanup of another import of the same content.
@@ -103,8 +103,9 @@ class ImportTracker:
     async def _catch_up(self) -> bool:
         """Wait for the newest state; return False, and request another sweep, if that fails.
 
-        After a crash, the local state can lack the record of an import that was acknowledged. The
-        file of that import may be the image's only replica.
+        After a crash, the local state can lack the record of an import that was acknowledged. A
+        sweep based on that state would remove the imported file, which may be the image's only
+        replica.
         """
         try:
             async with asyncio.timeout(CATCH_UP_SECONDS):

@@ -77,8 +77,8 @@ def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:
 
     A shared image is visible to all tenants. Two calls qualify: an export, and an ApplyVmImage call
     that declares the image exactly as it already is. Neither needs the permission to change shared
-    images. A caller without that permission can therefore apply the declarations that it listed or
-    exported earlier.
+    images. A caller without that permission can therefore list the images, and later apply the
+    unchanged list.
     """
     if isinstance(request, r.ExportVmImageRequest):
         existing = state.images.get(f"{request.name}:{request.version}")
@@ -146,7 +146,10 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
 
 
 def decide_placement(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
-    """Decide to change an existing image's placement. A new record includes its placement."""
+    """Decide to change an image's placement: the settings for which nodes keep the image.
+
+    A new image needs no such command, because its record already includes the placement.
+    """
     old = state.images.get(record.key)
     if old is None or old.placed == record.placed:
         return Decision(body=None)
@@ -175,7 +178,7 @@ def find_same_content(state: ClusterState, new: ImageRecord) -> str:
 
 
 def check_same_content(record: ImageRecord, sha256: str) -> None:
-    """Raise ALREADY_EXISTS if the image's name and version are bound to different content."""
+    """Raise ALREADY_EXISTS if an image with this name and version has different content."""
     if record.sha256 != sha256:
         raise BlixardError(
             Code.ALREADY_EXISTS,

@@ -101,8 +101,9 @@ class ImageService:
         elif not sums.sha512:
             stored = await visible_stored_image(ctx, sums.sha256)
             if self._is_upload_forbidden(ctx, key):
-                # Act as if the content were missing. The caller must then import it, and that call
-                # is authorized separately.
+                # A policy forbids the caller to upload this image, so act as if the content were
+                # missing. The caller must then import the content, and that call is authorized
+                # separately.
                 stored = None
         before = "" if old is None else views.image_yaml(old)
         if stored is None:

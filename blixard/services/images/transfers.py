@@ -2,8 +2,8 @@
 
 Each node knows only its own incoming transfers, so a list is collected from all nodes.
 
-The list also includes pending transfers, which a node needs but has not started. Pending transfers
-and their reasons are derived from the cluster state.
+The list also includes pending transfers, which a node needs but has not started. The cluster state
+determines which transfers are pending, and why.
 """
 
 from __future__ import annotations
@@ -150,7 +150,8 @@ class _TransferQuery:
     async def _query_nodes(self, nodes: list[str]) -> dict[str, tuple[r.ImageTransfer, ...] | None]:
         """Return the transfers to each node; None for a node that does not respond."""
         pending_nodes = {node for node, _ in self._pending}
-        # A transfer that was pending at the last poll may have started and finished since.
+        # Also query the nodes that had a pending transfer at the last poll, because that transfer
+        # may have started and finished since.
         busy = {self._node_ctx.node, *pending_nodes, *self._previously_pending}
         self._previously_pending = pending_nodes
         busy.update(name for name, transfers in self._transfers_by_node.items() if transfers)

@@ -136,7 +136,8 @@ async def _read_boot_state(
 ) -> BootState:
     variables = tpm = b""
     # Do not copy the UEFI variables if only the new VM has Secure Boot. The domain's variables
-    # contain no Secure Boot keys, so the new VM's firmware would accept any boot loader.
+    # contain no Secure Boot keys. With those variables, the new VM's firmware would accept any boot
+    # loader.
     if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
         variables = await in_thread(partial(nvram_tpm.read, Path(machine.variables.file)))
     if machine.tpm_state is not None:
@@ -171,8 +172,8 @@ async def _copy_disks(
     async with scratch_file(node_ctx) as file:
         root = file.fileno()
         declared = (await copy_disk(0, root)).value
-        # Copy all disks back to back, before the slow import of the root disk. The domain can be
-        # started whenever no copy is running, so the gaps between the copies must be short.
+        # Copy all disks back to back, before the slow import of the root disk. Between two copies,
+        # someone could start the domain and change its disks, so these gaps must be short.
         for disk_index, name in enumerate(volumes, 1):
             async with extra_disks.create_volume(name) as fd:
                 await copy_disk(disk_index, fd)

@@ -88,7 +88,7 @@ async def _import_archive(
 
 
 def _with_name(spec: VmSpec, name: str) -> VmSpec:
-    """Rename a spec. A hostname that equals the old name follows the new name."""
+    """Rename a spec. If the hostname equals the old name, change the hostname too."""
     hostname = "" if spec.hostname == spec.name else spec.hostname
     return replace(spec, name=name, hostname=hostname)
 

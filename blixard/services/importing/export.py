@@ -44,9 +44,9 @@ from blixard.state.vm.streaming import streaming_blocker
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
     """Stream the progress of flattening the root disk, followed by the archive.
 
-    Flattening merges the disk with its base image. The result goes into an unnamed file, which
-    disappears however the call ends. The export fails if the VM is started or deleted during that
-    step.
+    Flattening merges the disk with its base image. The result goes into an unlinked temporary file,
+    so that nothing is left behind if the call fails. The export fails if the VM is started or
+    deleted during that step.
     """
     node_ctx = ctx.node_ctx
     record = node_ctx.vm(request.name)
@@ -83,7 +83,7 @@ def _unnamed_file(directory: Path) -> BinaryIO:
 
 @asynccontextmanager
 async def scratch_file(node_ctx: NodeContext) -> AsyncIterator[BinaryIO]:
-    """Provide an empty, unnamed file in the directory that holds the VMs' disks."""
+    """Provide an empty, unlinked file in the directory that holds the VMs' disks."""
     with storage_errors(node_ctx.files.vms, "create a temporary file for the export"):
         file = await in_thread(
             partial(_unnamed_file, node_ctx.files.vms), undo=lambda created: created.close()

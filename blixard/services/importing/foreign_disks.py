@@ -77,7 +77,8 @@ def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
     """Apply the checks of `store_disk` that need only the file's headers.
 
     :returns: the disk's virtual size, or 0 if the sample does not reveal it.
-    :raises BlixardError: INVALID_ARGUMENT, as `store_disk` would.
+    :raises BlixardError: INVALID_ARGUMENT if the headers show that `store_disk` would reject the
+        disk.
     """
     head = sample.head[: formats.HEADER_BYTES]
     with _errors_with_file_name(part):
@@ -100,7 +101,7 @@ def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
 
 
 class _NotSampled(Exception):
-    """A check needs bytes from the middle of the file."""
+    """Raised if a check needs bytes outside the sample, which has only the file's start and end."""
 
 
 def _read_sample(sample: DiskSample, offset: int, count: int) -> bytes:
@@ -123,8 +124,8 @@ async def _store_as_qcow2(
         async with open_spool(node_ctx) as raw:
             await raw.fill(content)
             with raw.translate_errors():
-                # The sandboxed qemu-img must be able to read the file. Making the file readable
-                # exposes it to no other user, because the file has no name.
+                # The sandboxed qemu-img must be able to read the file. The file is unlinked, so
+                # other users cannot open it even with this mode.
                 os.fchmod(raw.fd, _READABLE_MODE)
             source = Path(f"/proc/self/fd/{raw.fd}")
             await flatten(

@@ -29,7 +29,7 @@ from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.spool import Spool, open_spool
 
 _PREFIX_BYTES = 64 << 10
-"""How many bytes to search for the first file. Directories and metadata may come before it."""
+"""How many leading bytes are searched for the first file, past directory and metadata entries."""
 _PACKED_FORMATS = containers.COMPRESSED | {SourceFormat.ZIP}
 
 
@@ -106,7 +106,8 @@ def _begins_with_description(prefix: bytes) -> bool:
     def read(offset: int, count: int) -> bytes:
         return prefix[offset : offset + count]
 
-    with suppress(BlixardError):  # the prefix ends before the first file
+    # Ignore the error that occurs if the prefix ends before the archive's first file.
+    with suppress(BlixardError):
         for name, offset, size in tar_headers.members(read, len(prefix)):
             if name.lower().endswith(".xml"):  # OVAs also contain XML files that describe no VM
                 return any(tag in read(offset, size) for tag in (b"<domain", b"Envelope"))

@@ -50,7 +50,8 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
 def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:
     """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
     hashes = set()
-    # If a root disk is in a storage pool, a note in the VM's directory names the backing image.
+    # If a root disk is in a storage pool, a small text file in the VM's directory names the backing
+    # image.
     for note in vm_root.glob(f"*/{VmFiles(Path()).base_note}"):
         if note.parent.name not in known:
             with suppress(OSError):

@@ -145,7 +145,10 @@ class VmRegistration:
 
 
 def created_vm(node_ctx: NodeContext, outcome: Outcome, name: str) -> Vm:
-    """Return the VM that a command created, or a placeholder called `name` if it is deleted."""
+    """Return the VM that a command created.
+
+    If the VM has been deleted since, return a placeholder called `name`.
+    """
     record = node_ctx.state.vms.get(outcome.key)
     return (
         views.deleted_vm(outcome.key, name) if record is None else views.vm(record, node_ctx.state)

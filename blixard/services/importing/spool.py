@@ -24,7 +24,7 @@ _READ_BYTES = 1 << 20
 
 
 class Spool:
-    """An unnamed sparse file. Its methods raise BlixardError for I/O errors."""
+    """An unlinked, sparse temporary file. Its methods raise BlixardError for I/O errors."""
 
     def __init__(self, fd: int, directory: Path) -> None:
         self.fd = fd

@@ -1,8 +1,8 @@
 """Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster.
 
 Draining, migrating back and rebalancing each run as a batch: one operation that migrates several
-VMs. Before a batch is planned, each VM is measured: its node reports its disk usage and whether it
-can migrate live.
+VMs. Before a batch is planned, each VM is measured: the VM's node reports the VM's disk usage, and
+whether the VM can migrate live.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from blixard.state.migration.drain import active_batch
 MEASURE_CONCURRENCY = 16
 """Maximum number of VMs that are measured concurrently on their nodes."""
 EXPLAINED_PAIRS_MAX = 1000
-"""A dry run explains the rejected targets only up to this number of (VM, node) pairs."""
+"""Above this number of (VM, node) pairs, a dry run does not explain why targets were rejected."""
 ROUNDS_MAX = 5
 """Maximum number of rounds of selecting and measuring VMs.
 
@@ -168,7 +168,8 @@ async def _begin_batch(
     ) is None:
         options = await _batch_options(ctx, request, select_vms)
         if request.dry_run:
-            ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
+            # Raise if a different request has used this request ID, as the real call would.
+            ctx.stored_outcome()
             return _dry_run_reply(ctx, plan(node_ctx.state, options))
     outcome = None if request.dry_run else await ctx.commit(decide)
     state = node_ctx.state

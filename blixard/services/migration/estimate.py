@@ -1,6 +1,7 @@
-"""Checks that a migration is feasible and estimates it, by measuring the VM on its node.
+"""Checks that a migration is feasible, and estimates its size and duration from a measurement.
 
-A measurement is the VM's disk usage, and the reason (if any) why it cannot migrate live.
+The VM's node takes the measurement. It consists of the VM's disk usage and, if the VM cannot
+migrate live, the reason.
 """
 
 from __future__ import annotations
@@ -85,7 +86,8 @@ async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmR
 async def with_data_path(node_ctx: NodeContext, migration: OperationRecord) -> OperationRecord:
     """Return a planned migration with the data path that it would use now.
 
-    The data path stays unknown if the VM's node does not respond.
+    The data path is either QEMU's native TLS connection or a tunnel through the two nodes' daemons.
+    It stays unknown if the VM's node does not respond.
     """
     if not (reason := tunnel_reason(node_ctx.state, migration)):
         vm = node_ctx.state.vms.get(migration.vm)
@@ -142,7 +144,10 @@ def with_estimate(
 def expected_replica_use(
     state: ClusterState, migration: OperationRecord, measurement: r.MeasureVmReply | None
 ) -> ReplicaUse | None:
-    """Return how a planned migration would use the target's replica; None without a replica."""
+    """Return whether a migration would reuse the target's replica of the VM's disks.
+
+    Return None if the target has no replica.
+    """
     vm = state.vms.get(migration.vm)
     if vm is None or vm.standby_on(migration.target) is None:
         return None

@@ -75,7 +75,7 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
 def _plan_with_disk_space(
     state: ClusterState, migration_request: MigrationRequest, measurement: r.MeasureVmReply | None
 ) -> c.BeginMigration:
-    """Return the command for a migration to a node with disk space for the measured disks.
+    """Return the command that migrates the VM to a node with enough free space for its disks.
 
     :raises BlixardError: if the VM cannot migrate, or the requested target lacks the disk space.
     """
@@ -194,7 +194,10 @@ async def resolve_operation(
 async def admit_migration(
     ctx: CallContext, request: r.AdmitMigrationRequest
 ) -> r.AdmitMigrationReply:
-    """Admit an incoming migration and return how to connect. Only the source node may call."""
+    """Admit an incoming migration, and return the connection details for the source node.
+
+    Only the source node may call this method.
+    """
     record = _require_operation(ctx.node_ctx.state, request.id)
     if record.source != ctx.call.entry_node or record.target != ctx.node_ctx.node:
         raise BlixardError(

@@ -22,7 +22,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.pools import disks
 
 EXAMINE_SECONDS = 8.0
-"""How long SetPool waits for the nodes' first reports, so that the next call can use the pool."""
+"""How long SetPool waits for the nodes to check the pool, so that the next call can use it."""
 
 
 async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
@@ -91,8 +91,8 @@ async def _change(
 async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
     pending, new = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}, ctx.node_ctx.state.pools.get(name)
     if old and new and new.spec.plain_directory and not old.spec.plain_directory:
-        # The nodes reported these problems while the pool still required a mount, so wait for new
-        # reports.
+        # The pool's path no longer has to be a mount point. The nodes' existing problem reports
+        # predate that change, so wait for new reports.
         pending.update(report.problem for report in old.reports.values() if report.problem)
     with suppress(TimeoutError):
         async with asyncio.timeout(EXAMINE_SECONDS):

@@ -1,4 +1,7 @@
-"""Implements VmService/RecoverVm: failover to a replica once the guest is known not to run."""
+"""Implements VmService/RecoverVm, which fails a VM over to a replica of its disks.
+
+The failover proceeds only after the old guest is confirmed to be stopped.
+"""
 
 from __future__ import annotations
 
@@ -67,9 +70,9 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             field="name",
         )
 
-    # A guest that shut itself down stays off after the failover. Check for that now, because this
-    # function powers the guest off if its node is reachable, and a later check could mistake that
-    # for a shutdown by the guest itself.
+    # A guest that shut itself down stays off after the failover. Check for such a shutdown now.
+    # Further down, this function powers the guest off if its node is reachable, and a later check
+    # could mistake that power-off for the guest's own shutdown.
     stays_off = has_shut_itself_down(node_ctx.state, vm) if disk_loss else None
     backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
@@ -134,7 +137,7 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
 
 
 def _has_failed_over_from(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
-    """Return whether the VM failed over from `from_node`, which may have been removed since."""
+    """Return whether the VM failed over from `from_node`, even if that node is now removed."""
     return bool(vm.recovery and vm.recovery.source == request.from_node)
 
 
@@ -169,7 +172,8 @@ async def _disk_loss(
 
     Return '' if it has lost none, and None if the node is unreachable.
 
-    An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
+    If the node is unreachable, the request must confirm with `host_is_off` that the host is powered
+    off. A dry run needs no confirmation, because it starts no guest.
 
     :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
@@ -233,7 +237,7 @@ async def check_vm_disks(ctx: CallContext, request: r.CheckVmDisksRequest) -> r.
 async def _check_local_disks(
     node_ctx: NodeContext, request: r.CheckVmDisksRequest
 ) -> r.CheckVmDisksReply:
-    """Check a local VM's disks, and power off the guest on request if a disk is lost.
+    """Check a local VM's disks. If a disk is lost and `end_guest` is set, power the guest off.
 
     A guest keeps running after its disk file is removed, so it must be powered off before the
     failover. Once it is off, it cannot start again on this node, because the file is missing.

@@ -38,7 +38,8 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
                 reason = unreachable.get(vm.node) or await lost_disks(node_ctx, vm)
             except BlixardError as error:
                 reason = f"the VM's disks could not be checked: {error.message}"
-                if error.code is Code.UNAVAILABLE:  # do not wait for that node once per VM
+                # Remember the failure, so that the node's other VMs do not each wait for a timeout.
+                if error.code is Code.UNAVAILABLE:
                     unreachable[vm.node] = reason
         if reason:
             doubts[vm.name] = reason
@@ -49,11 +50,11 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
 
 
 def check_before_leaving(state: ClusterState, node: str) -> None:
-    """Check that the node can leave its cluster, which deletes its replicas.
+    """Check that the node can leave its cluster. Leaving deletes the node's replicas.
 
-    If the node has applied its own removal, the cluster has checked the replicas, and the node's
-    state no longer lists them. If the state still lists replicas, the node cannot tell whether the
-    cluster checked them, or whether the cluster still exists.
+    The cluster checks a node's replicas before it removes the node. Once the node has applied that
+    removal from the log, its state lists no replicas. If the state still lists replicas, the node
+    cannot tell whether the cluster checked them, or whether the cluster still exists.
 
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """

@@ -53,7 +53,8 @@ class UsageService:
         tenants = ctx.call.principal.tenants
         requests = _requests_by_node(ctx.node_ctx.state, request, tenants)
         replies, missing_nodes = await self._gatherer.gather(ctx, requests, list_local_usage)
-        # An answer can be some seconds old. Meanwhile, a VM may have moved or changed its tenant.
+        # Filter the VMs again, because a node's answer can be some seconds old. Meanwhile, a VM may
+        # have moved to another node or tenant.
         state, answered = ctx.node_ctx.state, [vm for reply in replies for vm in reply.vms]
         vms = [vm for vm in answered if _is_current(state, vm, request.tenant)]
         return r.ListUsageReply(

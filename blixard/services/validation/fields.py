@@ -1,4 +1,4 @@
-"""Defines the field rules that the RPC declarations of several subjects share."""
+"""Defines the field rules that the RPC declarations of several subpackages share."""
 
 from __future__ import annotations
 

@@ -79,7 +79,8 @@ def _ports(text: str, field: str) -> str:
 
 def _address(text: str, field: str) -> str:
     message = f"{v.shown(text)} is not an address or a subnet without host bits, such as 10.0.0.0/8"
-    if "%" in text:  # an IPv6 zone, which may contain any character
+    # Reject an IPv6 zone ID, as in fe80::1%eth0, because it may contain any character.
+    if "%" in text:
         raise invalid(field, message)
     try:
         return str(ip_network(text))

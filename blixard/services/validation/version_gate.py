@@ -1,9 +1,10 @@
 """Rejects requests that a node with an older version would not understand. Does no I/O.
 
 During a rolling upgrade, an upgraded node may forward a call to an older leader, which would
-silently ignore unknown fields. The forwarding node therefore checks the cluster's feature level,
-which is the highest level that all nodes support. An upgraded leader rejects the same requests with
-the same message.
+silently ignore unknown fields. The forwarding node therefore checks the request against the
+cluster's feature level. A feature level is a number that increases when a release adds features,
+and the cluster's level is the highest that all nodes support. An upgraded leader rejects the same
+requests with the same message.
 """
 
 from __future__ import annotations

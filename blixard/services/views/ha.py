@@ -66,7 +66,7 @@ def host_losses(state: ClusterState, now_ms: int) -> tuple[HostLoss, ...]:
 
 
 def node_ha(state: ClusterState, node: str) -> NodeHa:
-    """Return a node's lease and fencing."""
+    """Return a node's lease status, and how the node can be fenced."""
     message = requirements.fencing_blocker(state, node)
     if (lease := state.leases.get(node)) is None:
         return NodeHa(name=node, message=message)
@@ -92,8 +92,9 @@ def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
     lease = state.leases.get(node)
     if not _has_failed(state, node):
         return now_ms
-    # A node without armed VMs (VMs that may fail over automatically) does not renew its lease, so
-    # its last renewal may be much older.
+    # Use the last lease renewal as the time of the failure only if the node has VMs that may fail
+    # over automatically (`armed_by_node`). Other nodes do not renew their leases, so their last
+    # renewal may be much older than the failure.
     return (
         lease.renewed_at_ms
         if lease and node in state.armed_by_node

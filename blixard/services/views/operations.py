@@ -80,9 +80,10 @@ def _replica_use(record: OperationRecord) -> ReplicaUse | None:
 
 
 def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:
-    """Return whether a migration's data uses native TLS or the tunnel, or None if unknown.
+    """Return whether a migration uses QEMU's native TLS or a tunnel through the daemons.
 
-    A cluster with older nodes cannot record that choice. The result is then derived from the state.
+    A cluster with older nodes cannot record that choice. Without a recorded choice, the result is
+    the tunnel if the state rules out native TLS, and otherwise None.
     """
     if record.data_path is not UNSET:
         return record.data_path

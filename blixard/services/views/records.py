@@ -267,7 +267,7 @@ def image(record: ImageRecord, state: ClusterState, *, used_by: int | None = Non
 
 
 def image_yaml(record: ImageRecord) -> str:
-    """Return an image's declared state as YAML, omitting a default tenant and placement."""
+    """Return an image's declared state as YAML. Tenant and placement are omitted if default."""
     tenant = {} if record.owner == DEFAULT else {"tenant": record.owner}
     placed = msgspec.structs.asdict(record.placed)
     return dump(

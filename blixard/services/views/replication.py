@@ -15,7 +15,7 @@ from blixard.state.vm.streaming import streaming_blocker
 
 
 def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | None:
-    """Return a VM's replication status, or None if it neither has nor wants replicas."""
+    """Return a VM's replication status, or None if no replicas exist and none are configured."""
     wanted = vm.spec.protect.copies
     if not wanted and not vm.standbys:
         return None
@@ -34,7 +34,7 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
 
 
 def replication_lag_seconds(vm: VmRecord, state: ClusterState, now_ms: int) -> int:
-    """Return the replication lag: the age of the newest complete replica, or 0 without any."""
+    """Return the replication lag: the age of the newest complete replica, or 0 if there is none."""
     return min(
         (
             _replica_lag_seconds(vm, replica, state, now_ms)

@@ -54,8 +54,9 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
 def is_volatile(record: VmRecord) -> bool:
     """Return whether a VM's summary can change with time, or with any part of the state.
 
-    The summary of any other VM depends only on the VM's record, its node's reachability and cordon,
-    and its old disks. Keep this function in step with `records.status`.
+    The summary of any other VM depends only on the VM's record, on whether its node is reachable or
+    cordoned, and on the disks that its failovers have left behind. Keep this function in step with
+    `records.status`.
     """
     spec = record.spec
     return bool(

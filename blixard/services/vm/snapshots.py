@@ -30,7 +30,8 @@ class SnapshotService:
     ) -> r.VmSnapshotReply:
         """Request a snapshot.
 
-        Fails with ALREADY_EXISTS if another snapshot has the name, unless that snapshot has failed.
+        Fails with ALREADY_EXISTS if another snapshot has the name. The name of a failed snapshot
+        can be reused.
         """
 
         def decide(state: ClusterState) -> c.Body | None:

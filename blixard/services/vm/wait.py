@@ -65,7 +65,8 @@ async def wait_vm(node_ctx: NodeContext, request: r.WaitVmRequest) -> r.WaitVmRe
     """Wait until all conditions hold at the same time.
 
     :raises BlixardError: DEADLINE_EXCEEDED after the timeout, listing the unmet conditions;
-        NOT_FOUND if the VM does not exist or is deleted, unless the condition is ABSENT.
+        NOT_FOUND if the VM does not exist or is deleted. For the condition ABSENT, a missing VM
+        counts as success.
     """
     started = time.monotonic()
     waiter = _Waiter(node_ctx, request)

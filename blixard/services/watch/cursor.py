@@ -1,8 +1,9 @@
 """Encodes a stream's position, and finds the changes since a position. Does no I/O.
 
-A cursor is ``INDEX.DIGEST``. The digest ties the log index to the stream's tenants and kinds, and
-to the log's content, because a restored cluster reuses indexes. A cursor need not be secret,
-because a forged cursor yields only rows (API views of resources) that the caller may list.
+A cursor is ``INDEX.DIGEST``. INDEX is an index in the consensus log. DIGEST covers the stream's
+tenants and resource kinds. It also covers the log's content, because a cluster that is restored
+from a backup reuses indexes for different entries. A cursor need not be secret, because a forged
+cursor yields only rows (API views of resources) that the caller may list.
 """
 
 from __future__ import annotations
@@ -41,7 +42,8 @@ def state_at(
 def changes_since(old: ClusterState, snapshot: Snapshot) -> Changes:
     """Return the changes for a caller that has the rows of the state `old`.
 
-    The caller's rows may come from another node, so each row that may have changed is sent again.
+    The caller may have received its rows from another node, so this node cannot compare them with
+    the new rows. Each row that may have changed is therefore sent again.
     """
     new = snapshot.state
     keys: dict[WatchKind, list[str]] = {}

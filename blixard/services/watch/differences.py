@@ -39,7 +39,10 @@ def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
 
 
 def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
-    """Return the UUIDs of the VMs whose API view is affected by a changed node or old disk."""
+    """Return the UUIDs of the VMs whose API view is affected by a change to another record.
+
+    That record is the VM's node, or a disk that a failover of the VM has left behind.
+    """
     uuids: set[str] = set()
     for node in {*changed_keys(old.nodes, new.nodes), *changed_keys(old.cordons, new.cordons)}:
         if _node_condition(old, node) != _node_condition(new, node):
@@ -58,7 +61,7 @@ def affects_volatile_vms(old: ClusterState, new: ClusterState) -> bool:
 
 
 def changed_topics(old: ClusterState, new: ClusterState) -> tuple[str, ...]:
-    """Return the names for `WatchReply.changed`."""
+    """Return the names of the changed parts of the state, for `WatchReply.changed`."""
     return tuple(topic for topic, select in _TOPICS.items() if _differs(select(old), select(new)))
 
 

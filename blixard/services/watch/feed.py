@@ -19,14 +19,14 @@ from blixard.services.watch.tracker import Tracker
 UPDATE_INTERVAL_SECONDS = 0.5
 """The changes within this time are combined into one update."""
 IDLE_SECONDS = 4.0
-"""How long to wait for a change before a heartbeat, in addition to the update interval."""
+"""How long an idle feed waits before it sends a heartbeat, on top of the update interval."""
 QUORUM_TIMEOUT_SECONDS = 8.0
 """How long to wait for a quorum.
 
 This time is long enough for a leader election, and shorter than a client's timeout of 15 s.
 """
 _PAUSE_SECONDS = 0.001
-"""The pause between two slices of an update.
+"""The pause between two time slices of a long update.
 
 During the pause, other calls can run for several event loop iterations. `sleep(0)` would allow only
 one iteration.
@@ -34,7 +34,7 @@ one iteration.
 
 
 class Update(NamedTuple):
-    """A snapshot, with the messages for all streams that have sent the previous snapshot."""
+    """A snapshot of the rows, and the messages that describe its changes since the previous one."""
 
     snapshot: Snapshot
     cursor: str
@@ -102,8 +102,9 @@ class Feed:
     async def _wait_for_change(self, index: int) -> None:
         """Wait until the log grows beyond `index`, or a heartbeat is due.
 
-        A node that is partitioned from the quorum also sees no changes. Such a node must not send
-        heartbeats, because its rows are stale, and it would not learn that a token was revoked.
+        A heartbeat tells the clients that their rows are current. To a node that is partitioned
+        from the quorum, the cluster also looks idle, but such a node must not send heartbeats. Its
+        rows may be stale, and it would not learn that a client's token was revoked.
         """
         consensus = self._node_ctx.consensus
         with suppress(TimeoutError):
@@ -125,6 +126,8 @@ class Feed:
 def applied_index(node_ctx: NodeContext) -> int:
     """Return the log index of the newest state.
 
-    The engine's index also counts the engine's own entries, but can lag behind the state machine.
+    This is the higher of two indexes. The consensus engine's index includes internal entries that
+    the state machine never sees, but the engine may update its index later than the state machine
+    does.
     """
     return max(node_ctx.consensus.applied_index, node_ctx.state_machine.applied_index)

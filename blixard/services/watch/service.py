@@ -1,4 +1,8 @@
-"""The handler of Watch: authorizes a stream, and sends the updates of the stream's feed."""
+"""The handler of Watch: authorizes a stream, and sends the updates of the stream's feed.
+
+A feed turns changes of the cluster state into updates. All streams with the same tenants and
+resource kinds share one feed.
+"""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from blixard.state.cluster import ClusterState
 
 BATCH_ROWS = 500
 BATCH_BYTES = 256 * 1024
-"""A message ends once its rows have this size in JSON. gRPC clients accept 4 MiB by default."""
+"""The JSON size of rows at which a new message starts. gRPC clients accept 4 MiB by default."""
 
 _SORT_KEYS = {WatchKind.OPERATIONS: "created_at_ms", WatchKind.CLUSTER: "cluster_id"}
 
@@ -32,9 +32,9 @@ class Changes(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The rows of one feed. Snapshots share their unchanged parts.
+    """The rows at one point in time (not a Raft snapshot). Snapshots share unchanged parts.
 
-    :param sequence: counts the feed's snapshots.
+    :param sequence: increases with each new snapshot.
     :param complete: false while some rows do not reflect `state` yet.
     :param changes: the changes since the previous snapshot.
     """
@@ -54,7 +54,7 @@ def listing(snapshot: Snapshot) -> Changes:
 
 
 def changes_between(old: Snapshot, new: Snapshot) -> Changes:
-    """Return the changes between any two snapshots of one feed."""
+    """Return the changes between any two snapshots of the same tenants and kinds."""
     keys = {kind: changed_keys(old.rows[kind], rows) for kind, rows in new.rows.items()}
     return Changes(keys, changed_topics(old.state, new.state))
 
@@ -64,7 +64,8 @@ def messages(
 ) -> Iterator[r.WatchReply]:
     """Yield the changes as one or more messages of bounded size.
 
-    :param cursor: the cursor for the last message; '' if the caller is not synced after it.
+    :param cursor: the cursor for the last message; '' if these messages do not bring the caller up
+        to date.
     """
     empty = r.WatchReply(
         index=snapshot.log_index,

@@ -1,4 +1,4 @@
-"""Keeps the rows of one feed up to date, by rebuilding only the rows that a change can affect.
+"""Keeps the rows of Watch streams up to date, by rebuilding only those that a change can affect.
 
 A row is the API view of one resource. A row is *volatile* if it can change with time or with any
 part of the state, as a VM's replication status does.
@@ -107,7 +107,10 @@ class Tracker:
         )
 
     def _put(self, kind: WatchKind, key: str, row: Value | None, *, always: bool = False) -> None:
-        """Set a row, or remove it if `row` is None. An equal row is sent again only if `always`."""
+        """Set a row, or remove it if `row` is None.
+
+        An unchanged row is sent to the clients again only if `always` is set.
+        """
         table = self._rows[kind]
         if row != table.get(key) or (always and row is not None):
             self._rows[kind] = table.remove(key) if row is None else table.insert(key, row)
@@ -125,7 +128,8 @@ class Tracker:
 
     def _update_nodes(self, old: ClusterState) -> None:
         state, vm_counts = self._state, self._references.vms_by_node
-        # The state of a cordoned node also depends on its guests and on the operations.
+        # Always rebuild the rows of cordoned nodes, because their state also depends on their
+        # guests and on the running operations.
         due = {*self._references.changed_nodes, *state.cordons}
         for table in ("nodes", "cordons", "loads", "rooms"):
             due.update(changed_keys(getattr(old, table), getattr(state, table)))

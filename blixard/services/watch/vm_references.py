@@ -1,7 +1,7 @@
 """Counts the VMs that refer to each node, image and volume.
 
-The rows of nodes, images and volumes show these references. Counting them incrementally avoids a
-scan of all VMs after each change.
+The API views of nodes, images and volumes show these references. Counting them incrementally avoids
+a scan of all VMs after each change.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from blixard.state.images.replicas import records_with_sha256
 class VmReferences:
     """The references of the visible VMs.
 
-    `changed_nodes`, `changed_contents` (by SHA-256) and `changed_volumes` collect what the calls of
-    `replace` have affected since `clear_changes`.
+    `changed_nodes`, `changed_contents` (by SHA-256) and `changed_volumes` hold the nodes, images
+    and volumes that `replace` has affected since the last `clear_changes`.
     """
 
     def __init__(self) -> None:
