@@ -50,8 +50,8 @@ async def set_(
     """Set a tenant's resource limits.
 
     Limits that you do not give are unchanged. A tenant that exceeds a new limit keeps its
-    resources. A backup counts with the full size of its disks. The quota '*' applies to tenants
-    that have no quota of their own.
+    resources. For the backup limits, the size of a backup is the full size of its disks. The quota
+    '*' applies to tenants that have no quota of their own.
 
     Examples:
         blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB

@@ -465,7 +465,11 @@ def _format_backup_result(backup: VmBackup) -> str:
 
 
 def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id: str = "") -> str:
-    """Format backups. Add the UUID if a name was reused, and the cluster if there are several."""
+    """Format backups as a table.
+
+    The table shows UUIDs if several VMs have had the same name, and clusters if the backups come
+    from several clusters.
+    """
     identities = {(backup.name, backup.uuid) for backup in backups}
     identities |= {(vm.spec.name, vm.uuid) for vm in vms}
     reused = len(identities) > len({name for name, _ in identities})

@@ -52,7 +52,8 @@ async def extract(
         blixard vm backup extract /mnt/nas/blixard --key nas.key
         blixard vm backup extract /mnt/nas/blixard web1 --key nas.key --to web1
     """
-    # These modules are slow to import, and help and completion load every command.
+    # Import these slow modules here, because help and shell completion import every command's
+    # module.
     from blixard.backups.catalog import find_backups  # noqa: PLC0415
     from blixard.backups.extract import extract_backup  # noqa: PLC0415
     from blixard.backups.packs import CorruptDataError  # noqa: PLC0415

@@ -101,8 +101,9 @@ async def set_(
 ) -> None:
     """Create or change a backup schedule.
 
-    Settings that you do not give are unchanged. A new schedule keeps all its backups. If you
-    give --keep options, the schedule deletes each of its backups that no such option retains.
+    Settings that you do not give are unchanged. A new schedule keeps all its backups. If you give
+    --keep options, the schedule keeps the backups that match at least one of them, and deletes its
+    other backups.
 
     Examples:
         blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7

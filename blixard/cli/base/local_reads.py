@@ -1,6 +1,6 @@
 """Makes short read-only calls over the daemon's Unix socket without importing aiohttp.
 
-Importing aiohttp would add about half to the processor time of ``blixard vm list``.
+Importing aiohttp would increase the CPU time of ``blixard vm list`` by about 50%.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *([0-9]{1,12})\r\n", re.IGNO
 class LocalReads:
     """A transport that sends short read-only calls itself, and others through the HTTP client.
 
-    If a read gets no well-formed answer, the HTTP client repeats it. Repeating is safe, because a
-    read changes nothing. This way, only the HTTP client has to diagnose connection problems.
+    If a read gets no well-formed answer, the read is sent again through the HTTP client. Repeating
+    is safe, because a read changes nothing. This way, only the HTTP client has to diagnose
+    connection problems.
 
     :param open_client: creates the HTTP client for the same socket, when it is first needed.
     """
@@ -50,7 +51,7 @@ class LocalReads:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
+        timeout: float | None = None,  # noqa: ASYNC109 - required by the Endpoint protocol
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """Make a call with a single reply: directly for a short read, else with the HTTP client."""
@@ -74,7 +75,7 @@ class LocalReads:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
+        timeout: float | None = None,  # noqa: ASYNC109 - required by the Endpoint protocol
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """Make a streaming call with the HTTP client."""

@@ -1,6 +1,7 @@
-"""Lets absent options and plain text bypass typer's conversion, which imports pydantic.
+"""Skips typer's value conversion for omitted options and for plain strings.
 
-That import would add about half to the processor time of ``blixard vm list``.
+The conversion imports pydantic, which would increase the CPU time of ``blixard vm list`` by about
+50%.
 """
 
 from __future__ import annotations

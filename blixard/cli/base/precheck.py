@@ -16,7 +16,8 @@ async def lookup_failures(
 ) -> dict[str, CommandError]:
     """Look up each name in `sessions`, and return the failures, keyed by name.
 
-    A single name is not looked up, because the command's own call checks it.
+    If there is only one name, the lookup is skipped, because the command's own call checks that
+    name.
     """
 
     async def check(name: str) -> None:

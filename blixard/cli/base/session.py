@@ -23,7 +23,8 @@ class Session:
 
     `vm`, `image` and `member` are the names that the command acts on. After an error, the hint
     refers to these names. `new_name` is a VM's new name. `failure_code` overrides the exit code for
-    all operational errors, for commands in which the usual codes have another meaning.
+    all operational errors. For example, ``vm exec`` needs this because it passes on the exit code
+    of the guest's program.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -41,7 +42,7 @@ class Session:
 
         return open_client(
             self.settings,
-            attempts=3,  # interactive: wait half a second at most
+            attempts=3,  # a user is waiting, so retry for half a second at most
             on_warning=lambda text: self.print_note(f"blixard: warning: {text}"),
         )
 

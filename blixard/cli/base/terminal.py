@@ -29,7 +29,8 @@ def raw_mode(fd: int) -> Iterator[None]:
         tty.setraw(fd, termios.TCSADRAIN)
         yield
     finally:
-        # Do not use TCSADRAIN: a terminal that is no longer read would never drain.
+        # Do not use TCSADRAIN, which waits until all output is sent. It would block forever if
+        # nothing reads from the terminal any more.
         termios.tcsetattr(fd, termios.TCSANOW, saved_attributes)
 
 

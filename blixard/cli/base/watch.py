@@ -21,7 +21,7 @@ from blixard.model.errors import BlixardError, Code
 
 DEFAULT_INTERVAL_SECONDS = 2
 REFRESH_SECONDS = 30
-"""A list is also read again after this time, because ages and expiry depend on the clock."""
+"""A list is refreshed this often even without changes, because ages and expiry depend on time."""
 _CLEAR_SCREEN = "\x1b[H\x1b[2J"
 _TRANSIENT = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 

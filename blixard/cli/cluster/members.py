@@ -73,7 +73,8 @@ async def demote(
 ) -> None:
     """Make a voter a learner or an agent.
 
-    The node keeps its VMs. A learner stores the Raft log, but does not count towards quorum.
+    The node keeps its VMs. A learner stores the Raft log, but does not count towards quorum. An
+    agent copies the log without taking part in Raft.
 
     Examples:
         blixard cluster demote node2
@@ -153,10 +154,10 @@ async def remove(
 ) -> None:
     """Remove a node from the cluster permanently.
 
-    The node may be down. The removal is refused if the node has VMs, volumes, the only replica of
-    an image, or the only replica of a VM whose own disks are lost or cannot be checked. The refusal
-    lists what --data-lost would delete and which VMs would be kept. See
-    docs/operations/disaster-recovery.md.
+    The node may be down. The removal is refused if the node has VMs, volumes or the only replica of
+    an image. It is also refused if the node has a VM's only replica, and that VM's original disks
+    are lost or cannot be checked. The refusal lists what --data-lost would delete and which VMs
+    would be kept. See docs/operations/disaster-recovery.md.
 
     Examples:
         blixard cluster remove node2

@@ -30,8 +30,9 @@ async def platform(
     """Show or raise the CPU baseline for new VMs.
 
     The baseline (platform) is a CPU model and a machine type. A guest can migrate live to every
-    node that supports its baseline. The first VM sets the baseline, and afterwards only --raise
-    changes it. Use --raise after upgrading all hosts, or after an older host has joined.
+    node that supports its baseline. The baseline is set when the first VM is created, and
+    afterwards only --raise changes it. --raise selects the newest baseline that all nodes support.
+    Use it after upgrading all hosts, or after an older host has joined.
 
     Existing VMs keep their baseline until you run 'blixard vm update NAME --platform current'.
 

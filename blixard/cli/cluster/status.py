@@ -34,7 +34,9 @@ async def status(session: Session) -> None:
     except BlixardError as error:
         if error.code is not Code.UNAVAILABLE:
             raise
-        if health.healthy:  # the node is partitioned, or the cluster has lost quorum
+        # If the node is healthy but cannot read the cluster's status, the node is partitioned or
+        # the cluster has lost quorum.
+        if health.healthy:
             health = replace(health, healthy=False, message=error.message)
     session.show(
         {

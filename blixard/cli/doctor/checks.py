@@ -464,7 +464,7 @@ def check_autostart(facts: Facts) -> Iterator[Finding]:
 def check_confinement(facts: Facts) -> Iterator[Finding]:
     """Report the security module (SELinux or AppArmor) that confines guests.
 
-    The report helps with diagnosis, because a denial by such a module looks like a missing file.
+    The report helps with diagnosis, because a file that such a module blocks appears to be missing.
     """
     if facts.system.selinux_enforcing:
         yield _ok(

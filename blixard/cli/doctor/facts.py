@@ -188,7 +188,8 @@ class GuestLogs:
 class NativeTlsFacts:
     """The host's setup for live migration over native TLS.
 
-    `problem` is what is wrong with the setup or, if `checked` is false, why it was not checked.
+    If `checked` is true, `problem` says what is wrong with the setup. Otherwise it says why the
+    setup was not checked.
     """
 
     enabled: bool = True

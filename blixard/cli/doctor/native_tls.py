@@ -51,7 +51,7 @@ def _qemu_gid(default: int) -> int:
 
 
 def check_native_tls(facts: Facts) -> Iterator[Finding]:
-    """Report which data path live migrations from and to this host can use."""
+    """Report whether this host's live migrations can use native TLS or must be tunnelled."""
     found = facts.native_tls
     if found is None or facts.requirements.backend != "libvirt" or facts.requirements.witness:
         return

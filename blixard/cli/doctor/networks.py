@@ -16,7 +16,7 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def network_facts(settings: Settings, interfaces: Path = Path("/sys/class/net")) -> NetworkFacts:
-    """Gather the facts for network nat and the configured networks."""
+    """Gather the facts for the built-in NAT network and the configured networks."""
     subnet, name = settings.vm.nat_subnet, settings.vm.nat_network
     routes = Path("/proc/net/route").read_text()
     bridges = {name: network.bridge for name, network in settings.networks.items()}
@@ -31,7 +31,7 @@ def network_facts(settings: Settings, interfaces: Path = Path("/sys/class/net"))
 
 
 def check_networks(facts: Facts) -> Iterator[Finding]:
-    """Check the prerequisites of network nat, and the configured bridges."""
+    """Check the prerequisites of the built-in NAT network, and the configured bridges."""
     if facts.requirements.backend != "libvirt":
         return
     networks, problem, remedy = facts.networks, "", ""

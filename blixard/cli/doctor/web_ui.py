@@ -21,7 +21,11 @@ if TYPE_CHECKING:
 
 LIBRARIES = Path(blixard.__file__).parent / "web" / "vendor" / "libraries.json"
 CERTIFICATE_WARNING_PERIOD = timedelta(days=14)
-"""Below 30 days, because ACME clients renew a certificate only 30 days before its expiry."""
+"""How long before a certificate's expiry the warning starts.
+
+ACME clients renew a certificate 30 days before its expiry, so a period of 30 days or more would
+cause false warnings.
+"""
 
 
 async def gather(settings: Settings) -> WebUiFacts:

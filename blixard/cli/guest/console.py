@@ -92,7 +92,8 @@ async def _attach(session: Session, name: str, force: bool) -> None:
     typed = terminal.read_keys(fd, detached)
 
     def on_migrated(node: str) -> None:
-        session.print_note(f"\r\n[{name} migrated to {node}]\r")  # the terminal is in raw mode
+        # The terminal is in raw mode, so each line needs an explicit carriage return.
+        session.print_note(f"\r\n[{name} migrated to {node}]\r")
 
     output = session.client.open_console(name, typed, force=force, on_move=on_migrated)
     with terminal.cancel_on_signal() as signals:

@@ -1,4 +1,4 @@
-"""``blixard cluster ha``: shows, simulates, arms and disarms high availability."""
+"""``blixard cluster ha``: shows and simulates automatic failover, and turns it on or off."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ async def plan(
 ) -> None:
     """Show where VMs would start if a host failed now.
 
-    The plan lists the replica that each VM with high availability would use, the work that the VM
-    would lose, and the VMs that could not start. Nothing is changed.
+    The plan lists the replica that each VM with high availability would use, the recent writes that
+    the VM would lose, and the VMs that could not start. Nothing is changed.
 
     Examples:
         blixard cluster ha plan
@@ -59,7 +59,8 @@ async def plan(
 async def arm(session: Session) -> None:
     """Resume automatic failover in the whole cluster.
 
-    A cluster is armed unless it was disarmed, or was recovered after a loss of quorum.
+    Automatic failover is on by default. It is off after 'blixard cluster ha disarm', and after the
+    cluster was recovered from a loss of quorum.
 
     Examples:
         blixard cluster ha arm
@@ -72,8 +73,9 @@ async def arm(session: Session) -> None:
 async def disarm(session: Session, wait: Wait = True) -> None:
     """Turn off automatic failover in the whole cluster.
 
-    No VM fails over and no guest is frozen until you run 'blixard cluster ha arm'. Use this before
-    work on the network. The command waits until every node has disarmed its VMs.
+    Until you run 'blixard cluster ha arm', no VM fails over, and a node that loses contact with the
+    cluster does not freeze its guests. Use this before work on the network. The command waits until
+    every node has applied the change to its VMs.
 
     Examples:
         blixard cluster ha disarm

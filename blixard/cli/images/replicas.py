@@ -111,8 +111,8 @@ async def prefetch(
     """
     if not (nodes or cancel):
         raise typer.BadParameter("give a node name, KEY=VALUE or all", param_hint="NODE")
-    # Cancelling needs an explicit version: the newest may not be the version that was
-    # requested.
+    # Cancelling needs an explicit version, because the prefetch may be for an older version than
+    # the newest.
     parts = (
         _split_reference(session, reference) if cancel else await resolve_image(session, reference)
     )

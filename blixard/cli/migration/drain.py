@@ -141,8 +141,9 @@ async def return_(
 ) -> None:
     """Migrate VMs back to a node after maintenance.
 
-    By default, only the VMs that have this node as their home node return, such as VMs created with
-    --node. VMs that cannot migrate back are listed and keep running on their current node.
+    By default, a VM migrates back only if this node is its home node. A VM gets a home node when it
+    is placed explicitly, for example when it is created with --node. VMs that cannot migrate back
+    are listed and keep running on their current node.
 
     Examples:
         blixard node return node1 --uncordon --all

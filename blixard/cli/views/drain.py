@@ -1,4 +1,7 @@
-"""Formats operations on several VMs: drain, return and rebalance."""
+"""Formats operations that migrate several VMs, with one step per VM.
+
+Such an operation drains a node, migrates VMs back to a node, or rebalances the cluster.
+"""
 
 from __future__ import annotations
 

@@ -98,9 +98,9 @@ def format_state(operation: Operation) -> str:
 
 
 def format_data_path(operation: Operation) -> str:
-    """Format a live migration's data path, with the reason if the tunnel is used.
+    """Format a live migration's data path: QEMU's native TLS, or a tunnel through the daemons.
 
-    Return '' if the data path is unknown.
+    For the tunnel, the text says why native TLS is not used. Return '' if the data path is unknown.
     """
     if operation.data_path is None or operation.way is not MigrationWay.LIVE:
         return ""

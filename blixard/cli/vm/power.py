@@ -226,8 +226,8 @@ async def _run_for_each(
 ) -> None:
     """Run `action` for each VM concurrently, and print the results in the order of `names`.
 
-    :raises MultiTargetError: if several VMs were named and any of them failed, after all have
-        finished.
+    :raises MultiTargetError: if several VMs were named and any action failed. The error is raised
+        after all actions have finished.
     """
     sessions = {name: session.for_vm(name) for name in names}
     if len(sessions) == 1:
@@ -237,8 +237,8 @@ async def _run_for_each(
         session.show_result(vm, format_line(vm))
         return
 
-    # Check only the syntax of the names, not that the VMs exist, so that a script that lists a
-    # deleted VM still acts on the others.
+    # Check only the syntax of the names, and not whether the VMs exist. If a script names a deleted
+    # VM, the command then still acts on the other VMs.
     for name in names:
         vm_name(name, "name")
 

@@ -72,8 +72,8 @@ async def update(
 ) -> None:
     """Change a security group.
 
-    The given rules replace all rules of their direction. Removing a rule ends the connections that
-    only this rule allowed.
+    --ingress replaces all ingress rules, and --egress replaces all egress rules. Removing a rule
+      ends the connections that only this rule allowed.
 
     Examples:
         blixard security-group update web --ingress address=10.0.0.0/8
@@ -141,7 +141,8 @@ def _parse_rule(text: str, option: str) -> SecurityRule:
         fields = parse.pairs(text)
     except parse.SpellingError as error:
         raise typer.BadParameter(f"{error}: use {_NOTATION}", param_hint=option) from error
-    # An empty value, as from an unset shell variable, would silently match everything.
+    # Reject an empty value, which may come from an unset shell variable. Such a value would
+    # silently match everything.
     if not (fields and all(fields.values())) or fields.keys() - set(SecurityRule.__struct_fields__):
         raise typer.BadParameter(f"{text!r}: use one or more of {_NOTATION}", param_hint=option)
     return SecurityRule(**fields)
