@@ -43,7 +43,8 @@ def parse_all(endpoint: str | Sequence[str]) -> tuple[Address, ...]:
     try:
         return read_all(endpoint if isinstance(endpoint, str) else ",".join(endpoint))
     except AddressError as error:
-        raise invalid("endpoint", str(error)) from None  # the cause may contain a password
+        # Drop the exception chain, because an earlier exception may contain a password.
+        raise invalid("endpoint", str(error)) from None
 
 
 def parse(text: str) -> Address:

@@ -127,7 +127,7 @@ class AsyncClient(
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints in the order in which they are tried, starting with the last to respond."""
+        """The endpoints in the order in which they are tried, most recent responder first."""
         return self._endpoints.addresses
 
     async def __aenter__(self) -> Self:

@@ -83,7 +83,7 @@ class Client:
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints in the order in which they are tried, starting with the last to respond."""
+        """The endpoints in the order in which they are tried, most recent responder first."""
         return self._client.addresses
 
     def __enter__(self) -> Self:

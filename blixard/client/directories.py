@@ -152,7 +152,8 @@ class _Unpacker:
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
             raise _unsafe_archive_error(f"contains {shown} twice")
         self._make_directory(parts[:-1], 0o777)
-        # The guest is never asked for sparse files, and their holes could expand to any size.
+        # Reject sparse members, because a small sparse member could expand to any size. A genuine
+        # archive has none, because the guest's tar is not asked to create them.
         if member.issparse():
             raise _unsafe_archive_error(f"contains {shown} as a sparse file")
         if member.isreg():
@@ -212,8 +213,8 @@ def _split_path(name: str) -> _Parts:
 def _stays_inside(link: _Parts, target: str) -> bool:
     """Return whether a symbolic link stays inside the directory, even through other links.
 
-    ``..`` is allowed only at the start of the target. In ``name/..``, the name may itself be a
-    link, so the path could lead anywhere.
+    ``..`` is allowed only at the start of the link's target. In ``name/..``, the name may itself be
+    a link, so the path could lead anywhere.
     """
     parts = [part for part in target.split("/") if part not in {"", "."}]
     descending = list(dropwhile("..".__eq__, parts))

@@ -60,7 +60,8 @@ class FileTarget:
         """Verify the content against `sha256`, then make the file durable under its final name.
 
         :param doubt: the remedy that the error message suggests if the hash differs.
-        :raises BlixardError: INTERNAL if the hash differs; otherwise as for the constructor.
+        :raises BlixardError: INTERNAL if the hash differs. Also raises the same errors as the
+            constructor.
         """
         if (actual := self._sha256.hexdigest()) != sha256:
             raise BlixardError(

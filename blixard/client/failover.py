@@ -29,7 +29,7 @@ _PROBE = method("ClusterService", "HealthCheck")
 
 
 class Failover:
-    """A transport that fails over among several API endpoints, preferring the last to respond.
+    """A transport that fails over among API endpoints, and prefers the most recent responder.
 
     A call that is safe to repeat is tried at each endpoint in turn, under the same request ID,
     until an endpoint responds. Any other call is made only once. Such a call goes to an endpoint
@@ -68,7 +68,7 @@ class Failover:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
+        timeout: float | None = None,  # noqa: ASYNC109 - required by the Endpoint protocol
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """Make a call with a single reply, at the first endpoint that can serve it."""
@@ -97,7 +97,7 @@ class Failover:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
+        timeout: float | None = None,  # noqa: ASYNC109 - required by the Endpoint protocol
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """Make a streaming call. A stream that fails after its first item does not fail over."""

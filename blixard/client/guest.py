@@ -24,7 +24,8 @@ async def receive(
 ) -> r.CopyFromVmReply:
     """Write a CopyFromVm stream to a file, and return its last item, which has the size and mode.
 
-    :raises BlixardError: as for FileTarget; INTERNAL if the stream is malformed or incomplete.
+    :raises BlixardError: INTERNAL if the stream is malformed or incomplete. Also raises the errors
+        of `FileTarget`.
     """
     first = await anext(items, None)
     if first is None:

@@ -189,7 +189,7 @@ def _parse_manifest(data: bytes | None) -> Manifest:
 
 
 def _verify(source: _Source, *, include_parts: bool) -> None:
-    """Verify the checksums of the files that the daemon does not receive."""
+    """Verify the checksums of the files that are not uploaded, which the daemon cannot verify."""
     manifest = _parse_manifest(source.manifest)
     part_names = {name for part in source.parts for name in part.file_names}
     files: list[tuple[tuple[str, ...], Slice]] = [

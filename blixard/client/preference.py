@@ -8,7 +8,7 @@ from blixard.client.grammar import Address
 
 
 class Preference:
-    """Ranks endpoints: the last to respond comes first, and failed endpoints come last.
+    """Ranks endpoints: the most recent responder comes first, and failed endpoints come last.
 
     Endpoints of equal rank keep their given order.
     """

@@ -46,7 +46,7 @@ def _client_credentials(credentials: Credentials) -> NodeCredentials:
             "cert_file",
             "quic:// requires a client certificate: create one with blixard cert create",
         )
-    ca = read_ca(credentials)  # validates both files
+    ca = read_ca(credentials)  # also validates the client certificate's file
     pem = Path(credentials.cert_file).read_bytes()
     return NodeCredentials(
         ca_cert_pem=ca,

@@ -27,9 +27,9 @@ class RetryPolicy:
     ) -> float | None:
         """Return the seconds to wait before the next attempt, or None to give up.
 
-        UNAVAILABLE is retried, because it means that nothing happened or that the request ID can
-        safely be sent again. Calls that act on one node only (LOCAL) are never retried. Their
-        results are not stored, so a retry would repeat the action.
+        UNAVAILABLE is retried: either the call had no effect, or the cluster recognizes the retry
+        by its request ID and returns the stored result. Calls that act on one node only (LOCAL) are
+        never retried. Their results are not stored, so a retry would repeat the action.
 
         A rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
         `attempts`. Other clients with the same token share the rate limit, so the call may be

@@ -36,8 +36,9 @@ class AccessCalls(Calls):
         """Create an API token and return its text, which cannot be retrieved later.
 
         The secret is generated locally, and only its hash is sent. `ttl_seconds` 0 means no expiry.
-        `tenants` are the tenants that the token may act for; empty means all. `delegated` extends
-        the role to those tenants' tokens and audit records.
+        `tenants` are the tenants that the token may act for; empty means all. With `delegated`, the
+        token may also manage those tenants' tokens and read their audit records, as far as its role
+        allows.
         """
         text, stored = tokens.mint(secrets.token_bytes)
         request = r.CreateTokenRequest(

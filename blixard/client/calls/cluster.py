@@ -52,7 +52,8 @@ class ClusterCalls(Calls):
     ) -> r.PlacementRulesReply:
         """Change the placement rules that `update_mask` names.
 
-        Setting a limit also turns enforcement on, unless `update_mask` names `enforced` too.
+        Setting a limit also turns enforcement on. If `update_mask` names `enforced`, the given
+        value applies instead.
         """
         request = r.SetPlacementRulesRequest(rules=rules, update_mask=tuple(update_mask))
         return await self._unary(request, r.PlacementRulesReply)

@@ -59,9 +59,10 @@ class GuestCalls(Calls):
     ) -> AsyncGenerator[bytes, None]:
         """Attach to a VM's serial console: send the `typed` input and stream the guest's output.
 
-        The stream ends when the guest stops. Closing the iterator disconnects; the end of `typed`
-        does not. `force` takes the console over from another session. The session follows the VM
-        through migrations, and calls `on_move` with the name of each new node.
+        The stream ends when the guest stops. Closing the returned iterator disconnects. The session
+        stays open when `typed` is exhausted. `force` takes the console over from another session.
+        The session follows the VM through migrations, and calls `on_move` with the name of each new
+        node.
         """
         request = r.ConsoleInput(name=name, force=force)
         async with aclosing(
@@ -78,8 +79,8 @@ class GuestCalls(Calls):
     ) -> AsyncGenerator[bytes, None]:
         """Connect to a VM's VNC display: send the RFB data in `sent` and stream the server's data.
 
-        The stream ends when the display disconnects. Closing the iterator disconnects; the end of
-        `sent` does not.
+        The stream ends when the display disconnects. Closing the returned iterator disconnects. The
+        connection stays open when `sent` is exhausted.
 
         :raises BlixardError: CONFLICT if the VM has migrated; the viewer must then reconnect.
         """
@@ -165,7 +166,7 @@ class GuestCalls(Calls):
         *,
         progress: Progress | None = None,
     ) -> directories.DirectoryCopy:
-        """Copy a local directory's contents into a guest's directory, keeping its other files.
+        """Copy a local directory's contents into a guest directory, whose other files are kept.
 
         :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the source is unreadable.
         """
@@ -192,8 +193,8 @@ class GuestCalls(Calls):
 
         Nothing is written outside `target`, and links that could lead outside it are skipped.
 
-        :raises BlixardError: as for `blixard.client.directories.unpack`; INVALID_ARGUMENT for field
-            ``directory`` if `path` is not a directory.
+        :raises BlixardError: INVALID_ARGUMENT for field ``directory`` if `path` is not a directory.
+            Also raises the errors of `blixard.client.directories.unpack`.
         """
         local = Path(target)
         work_dir = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)

@@ -14,17 +14,18 @@ class HaCalls(Calls):
         return await self._unary(r.GetHaStatusRequest(), r.HaStatusReply)
 
     async def ha_plan(self, without: str = "") -> r.HaPlanReply:
-        """Return where each VM would start if a host failed now, and what the VM would lose.
+        """Return where each VM would start if a host failed now, and which writes it would lose.
 
         :param without: the node whose loss to simulate; '' for each node in turn.
         """
         return await self._unary(r.PlanHaRequest(without=without), r.HaPlanReply)
 
     async def set_ha_armed(self, armed: bool, *, dry_run: bool = False) -> r.HaStatusReply:
-        """Arm or disarm high availability in the whole cluster.
+        """Turn automatic failover on (arm) or off (disarm) in the whole cluster.
 
-        Disarming stops failovers immediately. A guest can still be frozen until `ha_status` shows
-        that its node has disarmed the VM.
+        Disarming stops failovers immediately. However, each node must still apply the change to its
+        VMs, and `ha_status` shows when it has. Until then, a node that loses contact with the
+        cluster still fences itself by freezing its guests.
         """
         request = r.SetHaArmedRequest(disarm=not armed, dry_run=dry_run)
         return await self._unary(request, r.HaStatusReply)

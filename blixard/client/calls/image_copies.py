@@ -70,9 +70,9 @@ class ImageCopyCalls(Calls):
     ) -> AsyncGenerator[r.ImageTransfersReply, None]:
         """Stream the list of image transfers each time it changes.
 
-        With `until_done`, the stream ends when no transfer is pending or a transfer fails. It
-        always ends after `timeout_seconds`, unless that is 0. Transfers that are pending in the
-        last item did not complete.
+        With `until_done`, the stream ends when no transfer is pending or a transfer fails. A
+        nonzero `timeout_seconds` also ends the stream after that time. Transfers that are pending
+        in the last item did not complete.
         """
         request = r.WatchImageTransfersRequest(
             name=name,

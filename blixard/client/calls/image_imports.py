@@ -84,7 +84,9 @@ class ImageImportCalls(Calls):
             try:
                 return await self._upload(resume_request, body, on_step)
             except BlixardError as error:
-                if error.field != "offset_bytes":  # retry if the offset or the node has changed
+                # Retry only if the offset was rejected. That happens if the node's partial upload
+                # has changed, or if the call has reached a different node.
+                if error.field != "offset_bytes":
                     raise
         body.offset_bytes = 0
         return await self._upload(request, body, on_step)

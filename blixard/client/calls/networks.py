@@ -40,5 +40,8 @@ class NetworkCalls(Calls):
         return present(reply.network, "network")
 
     async def networks(self) -> tuple[Network, ...]:
-        """List the cluster networks. The method `nodes` also lists each node's other networks."""
+        """List the networks that are defined cluster-wide.
+
+        For the networks in each node's own configuration, use the method `nodes`.
+        """
         return (await self._unary(r.ListNetworksRequest(), r.ListNetworksReply)).networks

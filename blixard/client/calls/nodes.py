@@ -42,8 +42,9 @@ class NodeCalls(Calls):
     ) -> r.PlanReply:
         """Cordon a node, and start migrating its VMs to other nodes.
 
-        The reply has the new operation or, with `changed` False, the drain that was already in
-        progress. It has no operation if no guest is running on the node.
+        The reply has the new operation. If the node is already being drained, the reply has the
+        existing operation, and `changed` is False. The reply has no operation if no guest is
+        running on the node.
 
         :param unmovable: what to do with a VM that cannot migrate; REFUSE rejects the drain.
         :param at_once: the number of concurrent migrations; 0 uses the nodes' settings.
@@ -77,10 +78,10 @@ class NodeCalls(Calls):
     ) -> r.PlanReply:
         """Start migrating VMs back to a node.
 
-        By default, only the VMs whose home is the node return. A VM's home is the node on which it
-        was explicitly placed. If `which` is ALL, the VMs that left during the node's last drain
-        also return. VMs that cannot return are listed in the operation's notes, and stay on their
-        current node.
+        By default, a VM migrates back only if this node is its home node, which is the node on
+        which the VM was explicitly placed. If `which` is ALL, the VMs that left during the node's
+        last drain also return. VMs that cannot return are listed in the operation's notes, and stay
+        on their current node.
 
         The call is rejected if the node is cordoned, unless `uncordon` is set. The other parameters
         are as for `drain_node`.

@@ -101,8 +101,8 @@ class OperationCalls(Calls):
 
         Use `wait_operation` to wait until it is rolled back.
 
-        :raises BlixardError: FAILED_PRECONDITION if it is too late; the message names the VM's
-            node.
+        :raises BlixardError: FAILED_PRECONDITION if it is too late to cancel. The message then says
+            which node has the VM.
         """
         return _operation_of(await self._unary(r.CancelOperationRequest(id=operation_id), _REPLY))
 

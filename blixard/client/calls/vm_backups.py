@@ -108,17 +108,18 @@ class VmBackupCalls(Calls):
     ) -> Vm:
         """Restore the VM `name` from a backup, by default its newest.
 
-        By default a new VM is created, named `new_name` or as before; `keep_identity` gives it the
-        old UUID, MACs and addresses. With `replace`, the stopped VM of that name gets the backup's
-        disks and definition instead. Use `wait_vm` to wait until the VM is ready. `on_backup` is
-        called with the ID of the backup that was used.
+        By default a new VM is created, named `new_name` if that is given, and otherwise `name`.
+        `keep_identity` gives the new VM the original UUID, MACs and addresses. With `replace`, the
+        stopped VM of that name gets the backup's disks and definition instead. Use `wait_vm` to
+        wait until the VM is ready. `on_backup` is called with the ID of the backup that was used.
 
         The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
         omit; ``*`` omits all of them.
 
         :param host_is_off: with `replace`, confirms that the VM's host is powered off. The VM is
             then restored on `node`.
-        :param from_node: the node whose host is off. A VM on another node is not replaced.
+        :param from_node: the node whose host is off. The call fails if the VM is on a different
+            node.
         """
         request = r.RestoreVmRequest(
             name=name,

@@ -167,7 +167,8 @@ class VmCopyCalls(Calls):
         the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         """
         # Check the daemon's version first: over gRPC, an older daemon would ignore `dry_run` and
-        # `networks`, and create the VM. Such a daemon reports no `disk_paths`.
+        # `networks`, and create the VM. An older daemon can be recognized because its list of
+        # domains has no `disk_paths`.
         if dry_run or networks:
             domains = await self.foreign_domains()
             if any(

@@ -160,7 +160,10 @@ class _Agent:
 def _candidate_keys(
     route: Route, agent: tuple[paramiko.PKey, ...], locked: list[str]
 ) -> Iterator[paramiko.PKey]:
-    """Yield keys in OpenSSH's order: configured agent keys, other agent keys, then key files.
+    """Yield the keys to try, in OpenSSH's order.
+
+    First come the SSH agent's keys that match an IdentityFile, then the agent's other keys, and
+    then the key files.
 
     :param locked: receives the paths of the key files that need a passphrase.
     """

@@ -70,8 +70,9 @@ class FarSocket:
         return channel
 
     def _is_refusal(self, error: paramiko.SSHException) -> bool:
-        # paramiko stores one ChannelException per transport, so of several channels that are
-        # refused at once, some get only a generic error. A timeout is not a refusal.
+        # paramiko stores only one ChannelException per transport. If several channels are refused
+        # at once, some therefore get a generic error, which must also count as a refusal. A timeout
+        # does not count.
         is_generic = str(error) == "Unable to open channel." and self._transport.is_active()
         return isinstance(error, paramiko.ChannelException) or is_generic
 

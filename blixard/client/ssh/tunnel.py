@@ -134,7 +134,8 @@ class _Login:
         self, route: Route, jumps: tuple[Address, ...]
     ) -> socket.socket | paramiko.Channel:
         if jumps:
-            # The first jump host may have its own jump hosts. The others are reached through it.
+            # Only the first jump host may use jump hosts from its own configuration. Each later
+            # jump host is reached through the hosts before it.
             _, last = self._log_in(jumps[-1], jumps[:-1] or None)
             target, source = (route.host, route.port), ("127.0.0.1", 0)
             return translated(
