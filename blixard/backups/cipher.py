@@ -1,7 +1,8 @@
 """Hashes and encrypts the data of a backup store. Does no I/O.
 
 `Cipher` serves an unencrypted store (format 1), and `KeyedCipher` serves an encrypted store (format
-2). docs/reference/backup-format.md specifies both formats, and decision 99 explains the design.
+2). docs/reference/backup-format.md specifies both formats, and
+docs/development/decisions/099-backup-encryption-and-file-restore.md explains the design.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _AGE_HEADER_BYTES_MAX = 4096
 
 
 class Cipher:
-    """Leaves data unchanged, and names it by its plain BLAKE3 digest."""
+    """The cipher of an unencrypted store: data stays unchanged, and digests are unkeyed BLAKE3."""
 
     store_format = 1
     key_id = ""
@@ -36,9 +37,10 @@ class Cipher:
         return data
 
     def decrypt(self, stored: bytes, context: bytes) -> bytes:
-        """Reverse `encrypt`.
+        """Return the plaintext of data that `encrypt` produced.
 
-        Return b'' if the data was modified or was encrypted with another context.
+        Return b'' if the data was modified or was encrypted with a different `context` (the
+        associated data).
         """
         return stored
 
@@ -47,7 +49,7 @@ class Cipher:
         return data
 
     def decrypt_manifest(self, stored: bytes) -> bytes:
-        """Reverse `encrypt_manifest`. Return b'' if the file was modified."""
+        """Return the manifest from its file's content, or b'' if the file was modified."""
         return stored
 
     def decrypt_manifest_start(self, stored: bytes) -> bytes:
@@ -60,12 +62,13 @@ class Cipher:
 
 
 class KeyedCipher(Cipher):
-    """Encrypts manifests with age, and the data in packs with libsodium's XChaCha20-Poly1305.
+    """Encrypts manifests in the `age` format, and pack data with libsodium's XChaCha20-Poly1305.
 
-    Digests are keyed, so they reveal nothing about the content. They also authenticate the
-    manifests, which age alone does not: anyone who knows the public key can write an age file.
+    Digests are keyed, so they reveal nothing about the content. The keyed digests also authenticate
+    the manifests. `age` alone would not, because anyone who knows the public key can write an `age`
+    file.
 
-    :param identity: an X25519 identity of age, ``AGE-SECRET-KEY-1...``.
+    :param identity: an `age` private key (X25519), ``AGE-SECRET-KEY-1...``.
     :raises ValueError: if the identity is invalid.
     """
 
@@ -112,7 +115,8 @@ class KeyedCipher(Cipher):
     def _decrypt_age(self, stored: bytes) -> tuple[bytes, bool]:
         """Return the plaintext up to the first error, and whether there was no error.
 
-        age authenticates each segment of 64 KiB before it releases that segment's plaintext.
+        Partial plaintext can be trusted, because `age` authenticates each 64 KiB segment before it
+        returns that segment's plaintext.
         """
         plaintext = io.BytesIO()
         try:

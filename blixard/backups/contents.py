@@ -118,7 +118,8 @@ def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> No
 def check_known_damage(chunks: ChunkStore, content: StoredContent) -> None:
     """Check `content` for known damage.
 
-    Chunks in intact packs are trusted. Only the remaining data chunks are read.
+    A data chunk is assumed to be readable if it is in a pack without known problems. Only the other
+    data chunks are read.
 
     :raises CorruptDataError: if one of those chunks cannot be read.
     """

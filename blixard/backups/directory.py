@@ -52,9 +52,9 @@ class StoreDirectory:
     """An existing store directory.
 
     :param heartbeat: called between the steps of long work; it may raise to abort the work.
-    :param cipher: from the key that this node has for the store.
-    :raises BlixardError: FAILED_PRECONDITION if the store is missing, has an unusable marker, or
-        does not match the key.
+    :param cipher: built from this node's key for the store.
+    :raises BlixardError: FAILED_PRECONDITION if the store is missing, has an unusable marker file
+        (blixard-store.json), or does not match the key.
     """
 
     def __init__(
@@ -96,7 +96,7 @@ class StoreDirectory:
         return self._backups / label.file_name
 
     def read_head(self, label: BackupLabel) -> ManifestHead:
-        """Read the head of a manifest.
+        """Read a manifest's head, which is the summary of the backup.
 
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
@@ -208,8 +208,8 @@ def ensure_directory(directory: StorePath) -> None:
 def _key_problem(marker: _Marker, cipher: Cipher) -> str:
     """Return why a store cannot be used with a cipher, or ''.
 
-    The node's settings, and not the marker, decide whether data is encrypted. Otherwise anyone who
-    can write to the store could turn the encryption off.
+    The node's settings decide whether data is encrypted. If that depended on the store's marker
+    file, anyone who can write to the store could turn the encryption off.
     """
     if (marker.format, marker.key_id) == (cipher.store_format, cipher.key_id):
         return ""

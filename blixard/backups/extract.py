@@ -114,7 +114,8 @@ async def _convert_to_raw(source: int, target: int, size_bytes: int) -> None:
         wall_seconds=_CONVERT_SECONDS,
         cpu_seconds=_CONVERT_SECONDS,
         file_bytes=size_bytes,
-        # The limit counts all processes and threads of the user, who may have a desktop session.
+        # Use the highest process limit that is allowed. RLIMIT_NPROC counts all of the user's
+        # processes and threads, so a desktop session alone could exceed a low limit.
         processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
     )
     arguments = (

@@ -25,9 +25,10 @@ _Time = Annotated[int, msgspec.Meta(ge=0, le=250_000_000_000_000)]  # before the
 class ScrubState(msgspec.Struct, frozen=True):
     """The progress of a store's scrub, from which any node can continue.
 
-    `cursor` is the last pack that an unfinished scrub has read; '' if none is unfinished.
-    `assessed_at_ms` is the time of the last assessment, which determines the backups that damaged
-    packs affect. `assessed_packs` is a hash of the names of the packs that were damaged then.
+    `cursor` is the last pack that the current scrub has read, or '' if no scrub is in progress.
+    `assessed_at_ms` is the time of the last assessment, the step that finds out which backups are
+    affected by damaged packs. `assessed_packs` is a hash of the names of the packs that were
+    damaged then.
     """
 
     finished_at_ms: _Time = 0

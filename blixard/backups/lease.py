@@ -3,7 +3,8 @@
 A lease is a directory under the store's `work` directory. Its holder adds a file to the store only
 by renaming the file out of the lease directory, and removes a file only by renaming it into that
 directory. Both renames fail once the lease directory is gone. Removing the directory therefore
-fences a holder that seems dead. This fencing needs neither correct clocks nor file system locks.
+fences a holder that seems dead: even if the holder is still running, it can no longer add or remove
+files. This fencing needs neither correct clocks nor file system locks.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class LeasePurpose(StrEnum):
 
     WRITE = "write"  # the holder may reuse existing packs, which pruning must then keep
     PRUNE = "prune"  # exclusive; the holder removes packs
-    SCRUB = "scrub"  # exclusive; the holder verifies the store and protects no pack
+    SCRUB = "scrub"  # exclusive; the holder verifies packs, which pruning may still remove
 
 
 class Lease:
@@ -100,8 +101,8 @@ class Lease:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check_held()
         self._renew()
-        # Use the modification time of this lease's heartbeat file as the current time. The
-        # heartbeats of the other leases have timestamps from the same clock, the store's.
+        # Use the modification time of this lease's heartbeat file as the current time. The store's
+        # clock sets the times of all heartbeat files, so the nodes' clocks do not matter.
         now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime
         live_leases = set()
         for name in self._directory.work.list_names():

@@ -7,7 +7,8 @@ A mark is a file in the store's `work` directory. A new backup must not reuse a 
 - ``retired-TOKEN`` lists packs that pruning is about to remove, one per line. TOKEN is a random ID.
 
 - ``waiting-TOKEN`` lists the leases of the backups that were running when those packs were retired.
-  These backups may have reused the packs, so the removal waits until the leases end.
+  Each running backup holds a lease on the store. The listed backups may have reused the packs, so
+  the removal waits until the leases end.
 
 - ``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. This mark is only
   shown to users. A restore ignores the mark and checks the chunks itself.
@@ -97,8 +98,8 @@ def have_writers_ended(
 ) -> bool:
     """Return whether every backup that may have reused the retired packs of `token` has ended.
 
-    :param writers: the current write leases. They must have been listed after the packs were
-        retired.
+    :param writers: the current write leases. The caller must list them after retiring the packs,
+        because an earlier list could miss a backup that reuses the packs.
     """
     path = directory.work / f"waiting-{token}"
     waiting = _read_lines(path)

@@ -26,7 +26,7 @@ from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
 
 NEEDED_PERCENT = 75
-"""A pack with a smaller share of needed data is repacked."""
+"""If less than this percentage of a pack is needed, its needed chunks move to a new pack."""
 _BATCH_CHUNKS = 256
 _ROUND_BYTES = 1 << 30
 """Amount of data that is copied in one round, before the old packs are removed."""
@@ -122,8 +122,9 @@ class Pruner:
     def _should_repack(self, pack: str, needed_bytes: int) -> bool:
         if needed_bytes * 100 >= self._chunks.pack_sizes[pack] * NEEDED_PERCENT:
             return False
-        # Compare again without the pack's table of chunks. If the chunks are small, the table is a
-        # large part of the file, and a fully used pack would look underused.
+        # Compare again with the size of the chunks alone, which excludes the pack's table of
+        # chunks. If the chunks are small, the table is a large part of the file, and a fully used
+        # pack would look underused.
         try:
             chunk_bytes = sum(entry.length for entry in self._directory.read_pack_table(pack))
         except CorruptDataError:
@@ -165,8 +166,8 @@ class Pruner:
         except FileNotFoundError:
             return True
         except CorruptDataError:
-            # The pack's contents are unknown, so the pack can be removed only if the intact packs
-            # have every needed chunk.
+            # The pack's table is damaged, so its contents are unknown. The pack can be removed only
+            # if the intact packs have every needed chunk.
             return chunks.index.has_all_needed(chunks.intact_packs)
         needed = chunks.index.filter_needed([entry.digest for entry in entries])
         entries = [entry for entry in entries if entry.digest in needed]

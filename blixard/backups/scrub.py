@@ -91,8 +91,8 @@ class Scrubber:
         await self._stores.refresh_health(self._name)
         failing = False
         while True:
-            # If two nodes take the scrub lease at the same moment, both give up. The jitter keeps
-            # them from colliding again at the next poll.
+            # If two nodes try to take the store's exclusive scrub lease at the same moment, both
+            # give up. The jitter keeps them from colliding again at the next poll.
             await asyncio.sleep(POLL_SECONDS * random.uniform(0.8, 1.0))  # noqa: S311 - only jitter
             try:
                 while await self.step():
@@ -155,7 +155,10 @@ class Scrubber:
         return health
 
     async def _verify_packs(self, handle: StoreHandle, cursor: str) -> str:
-        """Verify the packs after `cursor` for one slice; return the new cursor, '' at the end."""
+        """Verify the packs whose names sort after `cursor`, for one time slice.
+
+        Return the name of the last verified pack, or '' if the scrub has reached the end.
+        """
         names = await handle.run(lambda store: store.directory.pack_names())
         deadline = time.monotonic() + SLICE_SECONDS
         for pack in (name for name in names if name > cursor):

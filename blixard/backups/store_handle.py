@@ -3,6 +3,9 @@
 The thread hashes, compresses and encrypts. It leaves all file operations to the store's IO process
 (see `blixard.backups.store_io`). If the store's mount hangs, the thread blocks on its socket to
 that process. The caller then gets a timeout error and abandons the thread.
+
+A job that changes the store holds a lease (`blixard.backups.lease`), which announces the job to
+other nodes. A pack is a data file of the store.
 """
 
 from __future__ import annotations
@@ -183,7 +186,9 @@ class StoreHandle:
             return future.result()
         finally:
             if not future.cancel():
-                future.exception()  # mark it as retrieved, in case the caller was cancelled
+                # Retrieve the exception, so that asyncio does not log it if the caller was
+                # cancelled.
+                future.exception()
 
     async def close(self) -> None:
         """Stop the thread, and wait briefly for it to release its lease."""

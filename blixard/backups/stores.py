@@ -32,7 +32,7 @@ CONCURRENT_BACKUPS_MAX = 4
 Each store has its own limit, so that a hung store does not delay backups to other stores.
 """
 BROWSERS_MAX = 8
-"""Concurrent listings and reads of single files per node. Each has its own process."""
+"""The maximum number of concurrent processes per node that list or read files inside backups."""
 PRUNE_TRIES = 20
 
 
@@ -147,7 +147,7 @@ class BackupStores:
             )
 
     async def describe(self, name: str) -> VmBackupStore:
-        """Return a store's status. Write access is tested by taking a lease."""
+        """Return a store's status. Write access is tested by creating a lease in the store."""
         id_, key_id, free, problem, health = "", "", 0, "", StoreHealth()
         try:
             async with self.open_store(name) as handle:
@@ -192,8 +192,8 @@ class BackupStores:
                         lambda store: read_health(store.directory)
                     )
                     return freed
-                # If two nodes took the prune lease at the same moment, both have given up. Wait for
-                # a random time so that they do not collide again.
+                # If two nodes tried to take the exclusive lease for pruning at the same moment,
+                # both have given up. Wait for a random time so that they do not collide again.
                 if tries_left:
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
         return PruneResult(blocker="another node is pruning the store: prune it again later")

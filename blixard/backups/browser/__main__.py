@@ -88,8 +88,8 @@ class _Browser:
             try:
                 return disk.read(offset, length)
             except Exception as error:
-                # Fail the job here instead of raising. The Sleuth Kit would skip the unreadable
-                # data, and report an incomplete result.
+                # Fail the job here instead of raising. After an exception, The Sleuth Kit (the file
+                # system parser) would skip the unreadable data, and report an incomplete result.
                 self._fail(error)
 
         return Disk(read, self._job.disk_bytes)

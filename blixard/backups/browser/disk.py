@@ -14,8 +14,8 @@ class StoredFile:
     """A disk or an image file in the backup.
 
     :param fetch: sends a request to the daemon, and returns the reply.
-    :param read_base: returns a range (offset, length) of the image that shows through the unwritten
-        blocks. Without an image, these blocks are zeros.
+    :param read_base: returns a range (offset, length) of the disk's backing image, from which
+        unwritten blocks are read. Without a backing image, unwritten blocks are zeros.
     """
 
     def __init__(

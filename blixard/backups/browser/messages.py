@@ -25,7 +25,7 @@ Blocks = list[bytes | None]
 class Job(msgspec.Struct, frozen=True):
     """The daemon's first message.
 
-    :param image_format: the format of the image below a root disk; '' for a volume.
+    :param image_format: the format of a root disk's backing image; '' for a volume.
     :param partition: 0 for the largest partition.
     :param wants_content: whether to send the content of `path` instead of a listing.
     """

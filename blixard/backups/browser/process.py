@@ -31,7 +31,7 @@ _log = structlog.get_logger(__name__)
 assert m.BLOCK_BYTES == CHUNK_BYTES
 
 SILENCE_SECONDS = 120.0
-"""How long the browser may compute without a message."""
+"""The time limit between two messages from the browser."""
 _LISTING_SECONDS = 600
 _CONTENT_SECONDS = 86_400
 _FAILURE_CODES = {Code.NOT_FOUND, Code.FAILED_PRECONDITION}
@@ -49,7 +49,7 @@ async def run_browser(
 ) -> AsyncGenerator[m.Found | m.Data | m.Done, None]:
     """Yield `Found`, then any `Data`, and finally `Done`. Closing the generator kills the browser.
 
-    :param image: the image below a root disk.
+    :param image: the backing image of a root disk.
     :raises CorruptDataError: if the backup is damaged.
     :raises BlixardError: if the file does not exist or cannot be read.
     """
@@ -92,8 +92,9 @@ def _start(connection: socket.socket, seconds: int) -> asyncio.Task[RunResult]:
         limits=Limits(wall_seconds=seconds, cpu_seconds=seconds, file_bytes=0),
         environment={"PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
     )
-    # When the browser exits, close the daemon's duplicate of the browser's socket. The code that
-    # reads the browser's messages then gets end-of-file, and reports the failure.
+    # The daemon also holds the browser's end of the socket. Close that descriptor when the browser
+    # exits, so that the code that reads the browser's messages gets end-of-file and reports the
+    # failure.
     task = spawn(run, name="backup file browser", on_failure=lambda _: None)
     task.add_done_callback(lambda _: connection.close())
     return task

@@ -1,8 +1,8 @@
 """The messages between blixardd and the process that does a backup store's file IO.
 
-A connection is a stream socket with one request in flight. A frame has three parts: a header with
-the lengths of the other two, a MessagePack message, and a raw payload. Paths are bytes because file
-names need not be valid UTF-8.
+A connection is a stream socket with one request in flight. A frame consists of a header, a
+MessagePack message and a raw payload. The header holds the lengths of the message and the payload.
+Paths are bytes because file names need not be valid UTF-8.
 """
 
 from __future__ import annotations
