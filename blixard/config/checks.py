@@ -39,8 +39,9 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         "transport.grpc.bind_address": grpc.bind_address,
         "p2p.bind_address": settings.p2p.bind_address,
     }
-    # The default migration address is not checked. A configuration written before that setting
-    # existed may use the same port for another listener, and must still load.
+    # Check the migration address for a port conflict only if it differs from the default. A
+    # configuration from before that setting existed may use the default port for another listener,
+    # and must still load.
     if settings.migration.bind_address != Migration().bind_address:
         listeners["migration.bind_address"] = settings.migration.bind_address
     for (key, address), (other, other_address) in combinations(listeners.items(), 2):
@@ -62,7 +63,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             '"iroh" with transport.iroh.enabled = false disables all transports: change one of '
             "the two settings",
         )
-    # A misspelled name would leave the intended store unencrypted.
+    # Reject a key for an unknown store. If the store's name is misspelled, the intended store would
+    # otherwise stay unencrypted.
     for store in sorted(settings.backup.keys.keys() - settings.backup.stores.keys()):
         yield Conflict(
             ("backup.keys", "backup.stores"),

@@ -155,7 +155,7 @@ def _syntax_hint(text: str, line: str, column: str) -> str:
 def from_environment(env: Mapping[str, str]) -> Layer:
     """Read the ``BLIXARD_*`` variables.
 
-    If a variable and its short form are both set, they must have the same value.
+    If a variable and its alias in `SHORT_VARIABLES` are both set, they must have the same value.
     """
     layer = Layer()
     for variable in sorted(env):

@@ -797,7 +797,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_derived_defaults(settings: Settings, host_name: str) -> Settings:
-    """Return the settings with every "Empty: ..." default replaced by its derived value.
+    """Return the settings with empty values filled in where the default is derived.
+
+    The description of such a setting gives its default after "Empty:".
 
     :param host_name: the host's short or fully qualified name, used if node.name is empty.
     """
