@@ -130,7 +130,8 @@ def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
 def required_level(text: str, methods: Mapping[str, str]) -> int:
     """Return the feature level that all nodes need for a valid policy text. Blocking.
 
-    A node that does not know an attribute treats the policy as failed and denies every call.
+    If a policy used an attribute that a node does not know, the policy would fail to evaluate
+    there, and that node would deny every call.
     """
     import cedarpy  # noqa: PLC0415 - see the module
 
@@ -226,7 +227,8 @@ class PolicySet:
         The reason is the name of the operator's policy that forbids the call, or '' if no policy
         permits the call.
 
-        :param action: a method key, or a permission for an action that is not a method.
+        :param action: a method's key (``Service/Method``). For an action that is not an API method,
+            the name of a permission.
         :param hours: the current time in full hours since 1970 (UTC).
         """
         caller = {"type": "Caller", "id": f"{principal.kind}:{principal.name}"}
@@ -261,8 +263,8 @@ class PolicySet:
             "context": context,
         }
         result = self._is_authorized(request, self._set, entities)
-        # Cedar ignores a policy that fails to evaluate, but that policy might have forbidden the
-        # call, so an evaluation error denies the call.
+        # Deny the call if a policy fails to evaluate. Cedar itself skips such a policy, but the
+        # policy might have forbidden the call.
         failed = _FAILED_POLICY.findall(" ".join(result.diagnostics.errors))
         if result.allowed and not result.diagnostics.errors:
             return None

@@ -36,7 +36,7 @@ def warnings(text: str, policies: Sequence[Any], callers: Collection[str]) -> tu
 
 
 def _node_warnings(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Yield each policy fragment under `node` that can never match, with the reason."""
+    """Yield each fragment of the syntax tree `node` that can never match, with the reason."""
     if isinstance(node, list):
         for child in node:
             yield from _node_warnings(child, callers)

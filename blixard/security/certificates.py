@@ -22,8 +22,8 @@ from blixard.security.peer_id import host_of
 
 CA_LIFETIME = timedelta(days=3650)
 NODE_LIFETIME = timedelta(days=365)
-# Certificates become valid before they are issued, because a peer's clock may be behind the
-# issuer's clock.
+# A certificate's validity starts this long before the time of issue, because a peer's clock may be
+# behind the issuer's clock.
 BACKDATE = timedelta(hours=1)
 # A Raft voter issues its own certificate. If its clock is ahead, its peers would reject the
 # certificate as not yet valid, and the voter would be locked out of the cluster. Node certificates

@@ -34,7 +34,7 @@ class Ticket(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Tickets:
-    """Encodes tickets, and accepts each ticket once on this node.
+    """Encodes and redeems tickets. This node accepts each ticket only once.
 
     :param sign: returns the HMAC-SHA-256 of its argument under a key used only for tickets.
     """

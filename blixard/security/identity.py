@@ -78,7 +78,9 @@ def _from_record(
 
 
 def link_of(presented: PresentedToken, record: TokenRecord | None) -> TokenRecord:
-    """Return the record of a sign-in link if the code matches it. The link may already be used.
+    """Return the record of a sign-in link if the presented code matches the record.
+
+    This function does not check whether the link has already been used.
 
     :param record: the record with the code's ID, or None if there is none.
     :raises BlixardError: UNAUTHENTICATED.

@@ -33,7 +33,8 @@ class Secrets(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's secrets. ``repr`` omits both keys.
 
     `state_key` is the content of the key file that decrypts secrets in the cluster state. `ca_key`
-    is the CA key (PEM) for a Raft voter, and empty for other nodes. Both are empty for a witness.
+    is the CA key (PEM) for a Raft voter, and empty for other nodes. Both are empty for a witness,
+    which is a voter that runs no VMs.
     """
 
     state_key: bytes
@@ -92,9 +93,9 @@ class Issuer:
     def issue_to_caller(
         self, request: CertificateRequest, token: TokenRecord, *, cluster_id: str, now: datetime
     ) -> bytes:
-        """Issue the client certificate (PEM) for a token bound to the requested key. Blocking.
+        """Issue a token's client certificate (PEM) for the key in the request. Blocking.
 
-        :raises BlixardError: as `issue`.
+        :raises BlixardError: see `issue` for the error codes.
         """
         ca = self._load_authority(cluster_id, now)
         not_after = ca.certificate.not_valid_after_utc
@@ -114,7 +115,7 @@ class Issuer:
     def check(self, cluster_id: str, now: datetime) -> None:
         """Check that this node can issue certificates.
 
-        :raises BlixardError: as `issue`.
+        :raises BlixardError: see `issue` for the error codes.
         """
         _ = self._load_authority(cluster_id, now).signing_key
 

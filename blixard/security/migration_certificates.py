@@ -24,11 +24,12 @@ SERVER_NAME = "migration-target.blixard.invalid"
 _CLIENT_NAME = "migration-source.blixard.invalid"
 
 VALIDITY = timedelta(days=7)
-"""How long the certificates are valid, before and after they are issued.
+"""The certificates are valid from this long before they are issued until this long after.
 
-QEMU opens the connection for the memory only after the disks are copied, which can take days, and
-the two hosts' clocks can differ. In practice the certificates are useless after the attempt,
-because only the attempt's two QEMU processes trust the CA.
+The period is long for two reasons. QEMU opens the connection for the guest's memory only after the
+disks are copied, which can take days. Also, the two hosts' clocks can differ. In practice the
+certificates are useless after the attempt, because only the attempt's two QEMU processes trust the
+CA.
 """
 
 

@@ -44,7 +44,7 @@ class User(NamedTuple):
 
 @dataclass(frozen=True)
 class Attempt:
-    """One sign-in attempt, whose values all derive from a secret that only the browser's tab keeps.
+    """One sign-in attempt. Its values derive from a secret that only the browser tab stores.
 
     A node therefore stores nothing for an unauthenticated visitor, and any node can finish the
     attempt. If an attacker injects the provider's response into another browser, the sign-in fails,
@@ -147,7 +147,10 @@ def verify_id_token(
 
 
 def claim(claims: Mapping[str, Any], name: str) -> Any:
-    """Return a claim, or None. Dots select a nested claim unless a claim has the exact name."""
+    """Return a claim, or None.
+
+    If no claim has exactly this name, a name such as ``a.b`` is read as a path into nested claims.
+    """
     if name in claims:
         return claims[name]
     value: Any = claims

@@ -25,7 +25,7 @@ from blixard.security.node_identity import NODE_HOST_SUFFIX, names_of
 
 KEY_FILE = "peer.key"
 RESERVED_KEY_FILE = "reserved-peer.key"
-"""The file in the data directory that holds the peer key until the node has a key directory."""
+"""Holds the peer key in the data directory while the key directory (``pki``) does not exist."""
 PeerKey = Ed25519PrivateKey
 
 _ID = re.compile(r"[0-9a-f]{64}")
@@ -74,9 +74,10 @@ def ensure_peer_key(directory: Path) -> PeerKey:
 def host_peer_key(data_dir: Path) -> PeerKey:
     """Return the node's peer key. If the node has never started, create the key early. Blocking.
 
-    A relay's operator can therefore admit the peer ID before the host joins a cluster.
+    The peer ID is then known before the host joins a cluster, so an operator can add the ID to a
+    relay server's list of allowed peers.
 
-    :raises BlixardError: as `ensure_peer_key` does.
+    :raises BlixardError: the same errors as `ensure_peer_key`.
     """
     if (data_dir / "pki").is_dir():
         return ensure_peer_key(data_dir / "pki")
@@ -84,7 +85,7 @@ def host_peer_key(data_dir: Path) -> PeerKey:
 
 
 def reserve_current_key(data_dir: Path) -> None:
-    """Keep the peer key for the node's next key directory. Blocking.
+    """Copy the peer key to `RESERVED_KEY_FILE`, so that it outlives the key directory. Blocking.
 
     :raises OSError: if the key cannot be written.
     """
@@ -139,9 +140,10 @@ def host_of(peer_id: str) -> str:
 
 
 def certified_id(certificate: x509.Certificate) -> str:
-    """Return the peer ID in a node's certificate, or '' if it has none (as before 0.4.0).
+    """Return the peer ID in a node's certificate, or '' if it has none.
 
-    Verifying the CA's signature is left to TLS.
+    Certificates from versions before 0.4.0 have no peer ID. Verifying the CA's signature is left to
+    TLS.
     """
     try:
         names = [str(name.value) for name in names_of(certificate)]

@@ -1,9 +1,9 @@
 """Creates a node's certificate at first start and renews it before it expires.
 
 The directory holds the CA (see `blixard.security.authority`) and ``node.pem``. That file contains
-the node's key, its certificate and the CA certificate, so that a renewal is atomic. Listeners
-present the CA certificate too, because a joining host knows only the hash of that certificate.
-Renewal does not change the peer key (see `blixard.security.peer_id`).
+the node's key, its certificate and the CA certificate, so that a renewal replaces them all
+atomically. Listeners present the CA certificate too, because a joining host knows only the hash of
+that certificate. Renewal does not change the peer key (see `blixard.security.peer_id`).
 
 A node that has the CA key renews its own certificate. Any other node requests a certificate from a
 node with the key, and stores the result with `install_certificate`.
@@ -153,7 +153,8 @@ def install_certificate(
     Blocking; one caller at a time.
 
     :param ca_key: the CA key (PEM) for a voter; empty for other nodes.
-    :raises BlixardError: as `ensure`; INTERNAL if the certificate does not match the request.
+    :raises BlixardError: INTERNAL if the certificate does not match the request. Also raises the
+        errors of `ensure`.
     """
     try:
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
@@ -265,8 +266,8 @@ def _renewal_reason(
 def renewal_time(certificate: x509.Certificate, ca: x509.Certificate) -> datetime | None:
     """Return the renewal time of a node's certificate: when a third of its lifetime is left.
 
-    Return None if the certificate expires at the same time as the CA, because a new one would not
-    last longer.
+    Return None if the certificate expires at the same time as the CA, because a new certificate
+    could not outlast the CA either.
     """
     not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return not_after - (not_after - not_before) / 3 if not_after < ca.not_valid_after_utc else None

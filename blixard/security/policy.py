@@ -47,8 +47,8 @@ class Permission(StrEnum):
 class Resource(Value, frozen=True):
     """The object on which a permission is checked.
 
-    `tenant` is empty for cluster-wide objects. It is also empty for a list whose entries are
-    filtered to those that the caller is allowed to see. `labels` are sorted ``KEY=VALUE`` strings.
+    `tenant` is empty for cluster-wide objects. It is also empty for a list call, because the
+    handler filters the list by the caller's tenants. `labels` are sorted ``KEY=VALUE`` strings.
     """
 
     kind: str
@@ -89,9 +89,10 @@ TENANT_PERMISSIONS = frozenset(
 )
 """Permissions that a tenant-scoped caller can hold. All others are cluster-wide."""
 DELEGABLE = frozenset({_P.TOKEN_READ, _P.TOKEN_WRITE, _P.AUDIT_READ})
-"""Additional permissions of a delegated token, which apply only within the token's tenants.
+"""The additional permissions of a delegated token.
 
-The token's role must also grant the permission.
+A delegated token is limited to certain tenants, and administers those tenants. The token's role
+must also grant the permission.
 
 The services behind these permissions show and change only those tenants' objects.
 """

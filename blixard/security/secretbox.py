@@ -1,9 +1,10 @@
 """Encrypts values that the cluster state must not hold in plaintext, such as user-data.
 
 This is envelope encryption: each text has a random data key, which is wrapped by a cluster key. A
-node can therefore be given access to one text by giving it one data key. Both layers use
-AES-256-GCM (NIST SP 800-38D). The associated data binds a secret to its owner, so a ciphertext
-cannot be moved to another VM. The cluster keys are derived from one file by HKDF (RFC 5869).
+node can therefore be given access to one text by receiving only that text's data key. Both layers
+use AES-256-GCM (NIST SP 800-38D). The associated data names the secret's owner, such as a VM, so a
+ciphertext that is copied to another VM fails to decrypt. The cluster keys are derived from one file
+by HKDF (RFC 5869).
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ class SecretBox:
         self.key_id = _derive(root, b"id")[:8].hex()
         self._wrapping_key = AESGCM(_derive(root, b"wrap"))
         self._fingerprint_hmac = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
-        # Console tickets have their own key. Any user who creates a VM can obtain the fingerprint
-        # (an HMAC) of an arbitrary text. If fingerprints and tickets used the same key, that user
-        # could forge ticket signatures.
+        # Console tickets, the short-lived credentials for browsers, are signed with a separate key.
+        # Any user who creates a VM can obtain the fingerprint (an HMAC) of an arbitrary text. If
+        # fingerprints and tickets used the same key, that user could forge ticket signatures.
         self._ticket_key = _derive(root, b"ticket")
         self._random = random
 
@@ -115,8 +116,8 @@ def open_box(directory: Path, *, required_key_ids: frozenset[str]) -> SecretBox:
     """Load a node's `SecretBox`, creating its key if needed. Blocking; one caller at a time.
 
     :param directory: holds the key file. Created with mode 0700 if missing.
-    :param required_key_ids: IDs of the keys under which the state holds secrets. If there are any,
-        a missing key is an error and no new key is created.
+    :param required_key_ids: IDs of the keys that encrypted the secrets in the cluster state. If
+        there are any, a missing key is an error and no new key is created.
     :raises BlixardError: FAILED_PRECONDITION if the key is missing, damaged, readable by other
         users or not the needed key; UNAVAILABLE if files cannot be read or written.
     """

@@ -13,7 +13,7 @@ from blixard.model.audit import AuditEvent
 
 HOUR_MS = 3_600_000
 DISTINCT_MAX = 100
-"""Distinct attempts tracked per caller and hour. Further attempts share one counter."""
+"""The (method, resource) pairs tracked per caller and hour. Further pairs share one counter."""
 
 _Key = tuple[str, ...]
 _OVERFLOW_KEY: _Key = ()

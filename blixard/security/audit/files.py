@@ -138,9 +138,11 @@ class ChainFiles:
 def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[AuditEvent]:
     """Yield and verify the records of a chain. An incomplete last line is ignored.
 
-    :param archives: directories with older files of the chain, starting at its first record.
-    :raises BrokenChain: if verification fails. A missing file is a failure too, unless
-        ``NAME.start`` records its removal.
+    :param archives: directories with older files of the chain, which must reach back to the chain's
+        first record.
+    :raises BrokenChain: if verification fails. A missing file also fails verification. The
+        exception is an old file that was removed because of the size limit, as recorded in
+        ``NAME.start``.
     """
     start = ChainStart() if archives else read_start(directory, name)
     cursor = ChainCursor(start.sequence, start.hash)
@@ -239,7 +241,9 @@ def chain_paths(directory: Path, name: str, *archives: Path) -> list[Path]:
     """Return a chain's files in order, without duplicates or files before the chain's start."""
     start = ChainStart() if archives else read_start(directory, name)
     by_name: dict[str, Path] = {}
-    for folder in (*archives, directory):  # `directory` wins, because its copy may be longer
+    # If a file is both archived and in `directory`, use the copy in `directory`, which may have
+    # grown since it was archived.
+    for folder in (*archives, directory):
         by_name |= {path.name: path for path in folder.glob(f"{name}-{'[0-9]' * 20}.jsonl")}
     return [
         by_name[key] for key in sorted(by_name) if first_sequence(by_name[key]) > start.sequence

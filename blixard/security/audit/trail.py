@@ -129,11 +129,11 @@ class AuditTrail:
                         self._pending_denials = denials
 
     def flush_through(self, index: int) -> None:
-        """Complete the chain up to `index` before a snapshot compacts the log. Blocking.
+        """Write the changes up to `index` before a snapshot compacts the consensus log. Blocking.
 
         Every applied entry up to `index` has already been passed to `record_change`, except for
-        entries that are internal to the consensus engine. The chain's index is advanced past those
-        entries too.
+        entries that are internal to the consensus engine. Those entries need no record, so the
+        chain is marked as complete up to `index`.
 
         :raises OSError: if writing fails. The log must not be compacted in that case.
         """
@@ -152,7 +152,10 @@ class AuditTrail:
         return merge(*chains, key=lambda event: event.at_ms)
 
     def read_backwards(self, names: Sequence[str] = CHAIN_NAMES) -> Iterator[AuditEvent]:
-        """Return the records of the named chains, newest first. Blocking; raises as `read` does."""
+        """Return the records of the named chains, newest first.
+
+        Blocking. Raises the same errors as `read`.
+        """
         chains = [read_backwards(self.directory, name) for name in names]
         return merge(*chains, key=lambda event: event.at_ms, reverse=True)
 
@@ -161,7 +164,10 @@ class AuditTrail:
         return read_backwards(self.directory, CHANGES, select)
 
     def changes_from(self, index: int) -> Iterator[AuditEvent]:
-        """Return the changes from log index `index` on. Blocking; raises as `read` does."""
+        """Return the changes from log index `index` on.
+
+        Blocking. Raises the same errors as `read`.
+        """
         return files.read_from(self.directory, CHANGES, index)
 
     def verify(self) -> tuple[AuditChain, ...]:
