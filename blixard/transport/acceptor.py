@@ -23,7 +23,7 @@ PENDING_MAX = 4096
 _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
 _LOOP_ITERATIONS = 4
-"""The event loop iterations that a handshake needs from its start to answer the ClientHello."""
+"""The number of event loop iterations between starting a handshake and sending the ServerHello."""
 _PAUSE_SECONDS_MAX = 0.01
 _SECONDS_PER_HANDSHAKE = 0.02
 _BATCH_MAX = 32
@@ -36,12 +36,12 @@ class Acceptor:
     """Accepts connections and creates an asyncio.Protocol for each.
 
     asyncio's servers start all pending TLS handshakes in one event loop iteration. Each handshake
-    takes half a millisecond or more, so a burst delays the Raft leader's heartbeats. This class
-    starts handshakes one at a time, only after the client has sent data, and leaves half of the
-    time to other tasks.
+    takes half a millisecond or more, so a burst would delay the Raft leader's heartbeats. This
+    class starts handshakes one at a time, only after the client has sent data, and leaves half of
+    the time to other tasks.
 
-    Under load, loop iterations become long, and new clients would wait for minutes at that pace.
-    The class then starts several handshakes together.
+    Under load, loop iterations become long, and with one handshake at a time new clients would wait
+    for minutes. In that case, the class starts several handshakes together.
 
     :param protocol: creates the protocol from the client's address (empty on a Unix socket).
     :param handshake_seconds: how long a client may take to establish TLS.
@@ -134,10 +134,11 @@ class Acceptor:
     async def _release_handshakes(self) -> None:
         """Start the queued handshakes in rounds.
 
-        The slower the event loop is between two rounds, the more handshakes the next round starts.
-        The measurement must exclude the time spent on handshakes, or expensive handshakes would
-        make each round larger than the previous round. Acceptors that share an event loop take
-        turns, so that no acceptor measures the handshakes of another acceptor.
+        After each round, this method measures how long an event loop iteration takes. The longer
+        the iteration, the more handshakes the next round starts. No handshake is started during the
+        measurement. Otherwise the handshakes themselves would slow the loop, and each round would
+        be larger than the previous round. For the same reason, acceptors that share an event loop
+        take turns.
         """
         loop, batch_size = asyncio.get_running_loop(), 1
         turn = _turns.setdefault(loop, asyncio.Lock())

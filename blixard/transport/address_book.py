@@ -1,9 +1,9 @@
 """Tracks other nodes' addresses, from the replicated table and from their own announcements.
 
-The replicated table lists each node's address. A node whose address has changed cannot always
-update the table. An update needs a quorum, and the cluster may have no quorum while that node is
-unreachable. The node can still connect to the others, authenticate with its certificate, and
-announce its new address.
+The members table in the replicated cluster state lists each node's address. A node whose address
+has changed cannot always update the table. An update needs a quorum, and the cluster may have no
+quorum while that node is unreachable. The node can still connect to the others, authenticate with
+its certificate, and announce its new address.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ class AddressBook:
     def unregistered_addresses(self) -> dict[int, str]:
         """Return the announced addresses that work but are not in the table, by node number.
 
-        These addresses should be added to the table, because the remaining nodes may have no other
-        way to learn them.
+        These addresses should be added to the table, because nodes that received no announcement
+        may have no other way to learn them.
         """
         return {
             member: address

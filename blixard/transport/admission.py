@@ -89,7 +89,7 @@ def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") 
     """Return the origin of a call that another node has sent.
 
     If the node forwards a principal (the original caller's identity), that principal is trusted. If
-    it forwards none, the node itself is the caller.
+    no principal is forwarded, the node itself is the caller.
 
     :param principal: the forwarded principal in MessagePack.
     :param address: the original caller's address.

@@ -75,7 +75,7 @@ def authenticate(
 
 
 def check_has_role(principal: Principal) -> None:
-    """Authorize access to endpoints outside the method table: pages, health and reflection.
+    """Authorize access to endpoints that are not API methods: pages, health and reflection.
 
     :raises BlixardError: PERMISSION_DENIED if the caller has no role. Such a caller is only allowed
         to join the cluster.

@@ -1,7 +1,7 @@
 """Recognizes a web browser by the start of its TLS handshake. Does no I/O.
 
-A server that asks for a client certificate makes a browser show a certificate dialog to every user
-who has any certificate. Naming the acceptable CA in the certificate request would avoid the dialog,
+If a server asks for a client certificate, a browser shows a selection dialog to every user who has
+a certificate installed. Naming the acceptable CA in the certificate request would avoid the dialog,
 but Python cannot do that. The HTTPS listener therefore requests no certificate from browsers, and
 must recognize them before the handshake begins. A wrong guess grants no access, because the guess
 only decides whether a certificate is requested.

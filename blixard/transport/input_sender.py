@@ -20,8 +20,8 @@ class InputSender(Generic[T]):
 
     :param write: sends one item and waits for buffer space. May raise CallEnded.
     :param finish: signals the end of the input. May raise CallEnded.
-    :param abort: ends the call if `inputs` raises, so that the reader of the replies wakes up and
-        checks `error`.
+    :param abort: called to end the call if `inputs` raises an exception, so that the reader of the
+        replies wakes up and checks `error`.
     :param first: an item to send before `inputs`.
     """
 

@@ -23,7 +23,7 @@ _STATUS_ITEMS = (r.OperationReply, r.ImageTransfersReply)
 def keepalive_item(method: Method, last: Value | None) -> Value | None:
     """Return an item that tells the client nothing new, or None if there is no such item.
 
-    Streams of file data or records have no such item. They need none, because they are never idle.
+    Streams of file data or records need no keepalive item, because they are never idle.
 
     :param last: the item that was sent last, if any.
     """

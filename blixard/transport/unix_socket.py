@@ -26,7 +26,7 @@ from blixard.transport.unreachable import probe
 DIRECTORY_MODE = 0o750
 SOCKET_MODE = 0o660
 MAX_PATH_BYTES = 107
-"""unix(7): sun_path holds 108 bytes with the closing zero."""
+"""unix(7): sun_path holds 108 bytes including the terminating NUL."""
 
 
 class PublishedSocket:
@@ -165,9 +165,9 @@ class PublishedSocket:
                     Code.FAILED_PRECONDITION,
                     f"{self.path} exists and is not a socket: move it away",
                 )
-            # Do not replace the socket of a running listener that does not hold the lock. Only a
-            # refused connection proves that the listener is dead. A timeout may just mean that the
-            # listener is slow.
+            # Another process may be listening on the socket without holding the lock. Its socket
+            # must not be replaced. Only a refused connection proves that the listener is dead. A
+            # timeout may just mean that the listener is slow.
             if not isinstance(probe(str(self.path)), ConnectionRefusedError | FileNotFoundError):
                 raise _in_use_error(self.path)
         # A dead daemon's socket stays until the rename replaces it.

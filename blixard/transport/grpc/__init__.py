@@ -1,8 +1,9 @@
 """The gRPC transport, over Unix sockets and TLS.
 
 Start with `blixard.transport.grpc.server` and `blixard.transport.grpc.handlers`. The public API is
-served by a custom asyncio server (`blixard.transport.grpc.listener`, decision 32). The client and
-the node-to-node code in `blixard.transport.grpc.peer` use grpc.aio.
+served by a custom asyncio server (`blixard.transport.grpc.listener`,
+docs/development/decisions/032). The client and the node-to-node code in
+`blixard.transport.grpc.peer` use grpc.aio.
 """
 
 from blixard.transport.grpc.client import GrpcClient

@@ -37,8 +37,8 @@ class ServerCertificate:
         def fetch_if_changed() -> Any:
             # Return None if grpc already has the current certificate. Whenever grpc receives a
             # certificate, it frees the previous certificate, even if another connection is about to
-            # use it. Returning the certificate every time would crash grpc when many clients
-            # connect at once.
+            # use the previous certificate. Returning the certificate every time would crash grpc
+            # when many clients connect at once.
             nonlocal given
             on_handshake()
             with lock:

@@ -176,7 +176,8 @@ class GrpcClient:
         except grpc.aio.AioRpcError as error:
             raise await self._translate_error(most_specific_status(statuses, error)) from error
         except asyncio.CancelledError:
-            # grpc also raises CancelledError when the sender task has cancelled the call.
+            # grpc also raises CancelledError if the task that sends the inputs has cancelled the
+            # call.
             if sender.error is not None:
                 raise sender.error from None
             with translate_channel_close(self._target):
@@ -241,7 +242,8 @@ async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator
             reply = bytes(await call)
             sender.cancel()
     except ExceptionGroup as group:
-        # If both the call and the body fail, the first failure caused the second.
+        # If both the call and the sending of the body fail, report the earlier failure, which
+        # caused the other.
         first = group.exceptions[0]
         raise (
             most_specific_status(statuses, first)

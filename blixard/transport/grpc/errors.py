@@ -23,8 +23,9 @@ RETRY_AFTER_KEY = "blixard-retry-after"
 _STATUS = {code: grpc.StatusCode[name] for code, name in GRPC_STATUS.items()}
 _CODE = {status: code for code, status in _STATUS.items()}
 
-# Third-party clients reject more than 8 KiB of trailing metadata and then lose the status too. The
-# limits apply to the percent-encoded text, in which one character may take twelve bytes.
+# Third-party clients reject more than 8 KiB of trailing metadata and then do not report the call's
+# status either. The limits apply to the percent-encoded text, in which one character may take
+# twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
 # The binary error details (google.rpc.Status) contain two more copies of the message, in base64. To
@@ -95,8 +96,9 @@ def current_status(call: Any) -> Any:
     """Return the call's current status as the error that grpc would raise.
 
     If a write fails because the call has ended, grpc overwrites the call's status with INTERNAL.
-    The status must therefore be read without yielding to the event loop. That is possible because
-    `code`, `trailing_metadata` and `details` do not suspend once a status exists.
+    This function does not yield to the event loop, so that it reads the status before that can
+    happen. The coroutines `code`, `trailing_metadata` and `details` return without suspending once
+    the call has a status.
     """
     return grpc.aio.AioRpcError(
         _run_without_waiting(call.code()),

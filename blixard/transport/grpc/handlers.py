@@ -1,4 +1,4 @@
-"""Generic gRPC handlers that decode, dispatch and encode every method of the method table."""
+"""Generic gRPC handlers that decode, dispatch and encode the calls of every API method."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ Identify = Callable[[Any], Origin]
 
 
 class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """Serves every method of the table under ``/blixard.v1.<Service>/<Method>``.
+    """Serves every API method under ``/blixard.v1.<Service>/<Method>``.
 
     The handlers receive bytes and decode the messages themselves. If grpc decoded them, it would
     report a malformed message as an INTERNAL error.

@@ -1,7 +1,7 @@
 """Implements grpc.health.v1 from the daemon's readiness.
 
-The servicer of grpcio-health-checking must be notified of changes. This servicer queries the
-dispatcher instead, so its answer is never stale.
+The servicer of grpcio-health-checking must be notified of changes. The servicer in this module
+queries the dispatcher instead, so its answer is never stale.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ class _Aborted(CallRejected):
 
 
 class ServerCall:
-    """A call. Serves as the handler's context and, if requests are streamed, as their iterator.
+    """One call. This object is both the handler's context and the iterator of streamed requests.
 
     Both roles follow the grpc.aio interface, as far as Blixard's handlers use it.
 
@@ -249,8 +249,8 @@ class ServerCall:
     async def _wait_for_first_request(self) -> None:
         """Wait briefly for the client's first request before rejecting a call.
 
-        If the server ends the call while grpc's client is still sending that request, the client
-        loses the call's status.
+        If the server ends the call while grpc's client is still sending that request, that client
+        does not report the status that the server sent.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_FIRST_REQUEST_SECONDS):

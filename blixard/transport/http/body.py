@@ -25,12 +25,13 @@ _RAW_BODY_HINT = (
 async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
     """Read the complete body of a call that is not an upload.
 
-    :raises BlixardError: RESOURCE_EXHAUSTED if the body is too long; otherwise as `read_upload`.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the body is too long; also the errors of
+        `read_upload`.
     """
     if (request.content_length or 0) > limits.max_request_bytes:
         raise _too_long_error(limits)
     if request.content.is_eof() and request.content.exception() is None:
-        # Most bodies come with their headers, and need no timer.
+        # Most bodies arrive together with the headers, and can be read without a timeout.
         body = request.content.read_nowait()
         if len(body) > limits.max_request_bytes:
             raise _too_long_error(limits)
@@ -76,9 +77,9 @@ async def _reject_text(
 ) -> AsyncGenerator[bytes, None]:
     """Yield a body with a text content type, and fail at the end if it really is text.
 
-    curl sends the same content type for --data-binary and for -d. The first option sends the file
-    intact, but the second drops zero bytes and line ends. Every disk and archive contains a zero
-    byte, so a body without any zero byte has been damaged.
+    curl sends the same content type for --data-binary and for -d. With --data-binary the file
+    arrives intact, but -d drops NUL bytes and line ends. Every disk and archive contains a NUL
+    byte, so a body without any NUL byte has been damaged.
     """
     has_zero_byte = False
     async with aclosing(parts):

@@ -126,8 +126,8 @@ class HttpClient:
         )
         async with aclosing(source) as items:
             while True:
-                # Time each wait separately, because a timeout across the yield would cancel the
-                # consumer.
+                # Apply the timeout to each read separately. A timeout that enclosed the yield could
+                # fire while the consumer's code runs, and would cancel that code.
                 async with _enforce_deadline(method, deadline):
                     item = await anext(items, None)
                 if item is None:
@@ -300,7 +300,7 @@ class HttpClient:
 
 
 class _Upload:
-    """Wraps an upload's body and keeps its exception, which aiohttp would hide."""
+    """Wraps an upload's body to record an exception from the body, which aiohttp would hide."""
 
     def __init__(self, body: AsyncIterator[bytes]) -> None:
         self._body = body

@@ -154,11 +154,13 @@ def _field_error(cls: type[Value], text: str) -> BlixardError:
         return invalid(f"{path}.{name}" if path else name, f"unknown field: {expectation}")
     members = ", ".join(m.value for m in hint) if issubclass(hint, Enum) else ""
     if expected := _WRONG_TYPE.match(problem):
-        # msgspec names an enum by the type of its values.
+        # For an enum, msgspec's message names only the type of the values, so list the values
+        # instead.
         expectation = f"one of {members}" if members else expected["right"]
         return invalid(path, f"expected {expectation}, got {expected['wrong']}")
     if invalid_enum := _INVALID_ENUM.match(problem):
-        # msgspec repeats the complete value, which may be as long as the body.
+        # Shorten the value. msgspec's message quotes the complete value, which may be as long as
+        # the body.
         value = shown(invalid_enum["value"])
         return invalid(path, f"Invalid enum value {value}: expected one of {members}")
     return invalid(path, problem)

@@ -8,7 +8,10 @@ import gzip
 from aiohttp import web
 
 COMPRESS_BYTES_MIN = 4096
-"""Minimum size to compress. Shorter responses fit into a few packets anyway."""
+"""The smallest response body that is compressed.
+
+A shorter body fits into a few packets, so compression would save almost no transfer time.
+"""
 
 _IN_THREAD_BYTES_MIN = 64 * 1024
 # JSON keys repeat so often that the fastest level achieves nearly the best ratio.

@@ -28,10 +28,11 @@ def warning(data: bytes) -> str:
         return ""
     data = json_text.as_utf8(data).strip()
     try:
-        # Decoding drops duplicate keys, so a re-encoded body has fewer colons if there were any.
-        # This check is five times faster than the exact search below, and is enough for nearly all
-        # bodies. An escaped colon (\u003a) would distort the count, so a body that may contain one
-        # always gets the exact search.
+        # Decode and re-encode the body, and compare the numbers of colons. Decoding drops duplicate
+        # keys, so fewer colons mean that the body had duplicates. This check is five times faster
+        # than the exact search below, and is enough for nearly all bodies. An escaped colon
+        # (\u003a) would distort the count, so a body that may contain one always gets the exact
+        # search.
         reencoded = msgspec.json.encode(msgspec.json.decode(data))
         if reencoded.count(b":") == data.count(b":") and b"\\u003" not in data:
             return ""

@@ -80,8 +80,9 @@ class Handler:
             with observe_call(self._observer, TRANSPORT_NAME, self._metric_key(request)) as outcome:
                 reply = await self._serve(request, outcome)
             if isinstance(reply, web.WebSocketResponse):
-                # Close only after the call has been recorded, so that a client that has already
-                # disconnected does not make the call count as failed.
+                # Close the WebSocket only after the call has been recorded in the metrics.
+                # Otherwise a successful call would count as failed if its client has already
+                # disconnected.
                 await reply.close()
             return reply
         except BlixardError as error:
@@ -159,7 +160,8 @@ class Handler:
         if certificate:
             if "Origin" in request.headers:
                 # A browser presents the user's client certificate no matter which web page makes
-                # the request, so a hostile page could act as the user.
+                # the request. If the certificate were accepted here, a hostile page could act as
+                # the user.
                 raise BlixardError(
                     Code.PERMISSION_DENIED,
                     "requests from web pages cannot authenticate with a certificate: send a token",
@@ -248,7 +250,10 @@ class Handler:
     async def _serve_with_ticket(
         self, request: web.BaseRequest, ticket: str, outcome: Outcome
     ) -> web.StreamResponse:
-        """Serve a browser's call. The ticket is verified before the call is dispatched."""
+        """Serve a browser's call, which authenticates with a ticket (a short-lived credential).
+
+        The ticket is verified before the call is dispatched.
+        """
         key = request.path.removeprefix(PREFIX)
         if key not in tickets.TICKET_METHODS:
             raise BlixardError(

@@ -70,4 +70,7 @@ ALWAYS_PRESENT = frozenset(
         ("VmReply", "vm"),
     }
 )
-"""Reply fields that are always present. Their types allow None only because protobuf does."""
+"""Reply fields that are always present.
+
+Their types allow None only because every message field is optional in protobuf.
+"""

@@ -124,7 +124,8 @@ class LineStream:
             headers = {
                 **SERVER_HEADER,
                 **self._headers,
-                # Generated clients cannot parse NDJSON, but can pass bytes through.
+                # Clients that are generated from the OpenAPI document cannot parse NDJSON, so they
+                # may request the same lines as raw bytes.
                 "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,
                 "Cache-Control": "no-store",
                 "X-Accel-Buffering": "no",  # otherwise nginx holds lines until its buffer is full

@@ -1,7 +1,7 @@
 """Tickets over HTTP: requested at ``/ticket``, presented as a WebSocket subprotocol.
 
-A ticket is a short-lived credential with which a browser opens a VM's console or a Watch stream. It
-is not passed in the URL, because proxies log URLs.
+A ticket is a short-lived credential with which a browser opens a VM's console or a Watch stream.
+The ticket is not passed in the URL, because proxies log URLs.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ TICKET_METHODS = (
 )
 """The methods that are served as a WebSocket.
 
-The two server streams are included because the web UI keeps them open. A browser opens only six
-HTTP/1.1 connections to a host, and WebSockets do not count toward that limit.
+ReadVmConsole and Watch are not bidirectional. They are included because the web UI keeps them open.
+A browser opens only six HTTP/1.1 connections to a host, and WebSockets do not count toward that
+limit.
 """
 
 

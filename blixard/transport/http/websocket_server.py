@@ -60,8 +60,8 @@ class WebSocketCall:
         """Upgrade to a WebSocket, and probe the connection periodically until the context exits.
 
         A vanished client is detected by TCP keepalive or by a ping that cannot be sent. The server
-        does not wait for pongs. A pong arrives behind the client's earlier items, and the handler
-        may be slow to read those items.
+        does not wait for pongs, because a pong can be late even if the client is alive. The pong is
+        queued behind the client's earlier items, and the handler may be slow to read those items.
         """
         async with write_timeout(self._request, self._limits):
             await self.reply.prepare(self._request)

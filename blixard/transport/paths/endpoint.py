@@ -1,4 +1,8 @@
-"""Presents the direct and relayed paths to all peers as one datagram socket for a QUIC engine."""
+"""Presents the direct and relayed paths to all peers as one datagram socket for a QUIC engine.
+
+A direct path is a UDP address of the peer. A relayed path leads through a server that forwards
+packets between nodes behind NAT. A peer ID is the Ed25519 public key that identifies a node.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from blixard.transport.quic.engine.udp import Address
 
 STRANGERS_MAX = 64
 NEW_STRANGERS_PER_SECOND = 100
-"""The rate limit for unknown senders, because each new sender costs a key agreement.
+"""The rate limit for unknown senders, because each new sender needs a costly key agreement.
 
 Direct and relayed packets are counted separately.
 """

@@ -41,7 +41,8 @@ class PathEngine(QuicEngine):
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
         """Connect to a peer. If no path works, fail without waiting for the handshake timeout."""
         peer = self._paths.peer_at(address.host)
-        # Without an open port, the base class would create a real socket for the virtual address.
+        # Also fail if `serve` has not opened a port, because the base class would create a real
+        # socket for the virtual address.
         if peer is None or not await peer.wait_for_path() or not self._ports:
             raise BlixardError(Code.UNAVAILABLE, "no direct or relayed path works")
         try:

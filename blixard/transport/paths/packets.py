@@ -9,6 +9,8 @@ The first byte of a QUIC packet is at least 64, so these packets and plain QUIC 
 UDP port. QUIC authenticates its own datagrams. Control messages are MessagePack, encrypted and
 authenticated with the two peer keys, so a relay can neither read the addresses in a control message
 nor forge an answer.
+
+A peer ID is the Ed25519 public key that identifies a node.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ ADDRESSES_MAX = 10
 class Probe(msgspec.Struct, frozen=True, tag=1):
     """Asks for an `Answer` on the same path.
 
-    `addresses` are the sender's candidates for a direct path.
+    `addresses` are the addresses at which the sender may be reachable without a relay.
     """
 
     nonce: bytes

@@ -1,4 +1,8 @@
-"""Probes the paths to one peer, and sends that peer's datagrams on the selected path."""
+"""Probes the paths to one peer, and sends that peer's datagrams on the selected path.
+
+A path is one way to reach the peer: directly at a UDP address, or through a relay server. A `Route`
+is the address of a path.
+"""
 
 from __future__ import annotations
 
@@ -64,8 +68,8 @@ class Peer:
     """The direct and relayed paths to one peer.
 
     Until `configure` is called, the peer is a *stranger*: an unknown sender, such as a joining
-    host. This node replies to a stranger on the route on which the stranger's last probe arrived,
-    and sends the stranger nothing else.
+    host. This node sends a stranger only replies. The replies take the route on which the
+    stranger's last probe arrived.
 
     :raises ValueError: if `peer_id` is not a valid public key.
     """

@@ -1,4 +1,7 @@
-"""Keeps this node connected to its own relays and, if permitted, to its peers' relays."""
+"""Keeps this node connected to its own relays and, if permitted, to its peers' relays.
+
+A relay is a server that forwards packets between nodes behind NAT.
+"""
 
 from __future__ import annotations
 

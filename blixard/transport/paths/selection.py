@@ -1,8 +1,9 @@
 """Decides which paths to one peer are probed, and which paths carry data.
 
-Direct and relayed paths are treated alike: a path works if the peer answers probes on it. The
-probes also perform NAT hole punching. Both peers probe each other's addresses at an interval that
-is shorter than the lifetime of a NAT mapping, so the two sides need no further coordination.
+A direct path leads to a UDP address of the peer, and a relayed path leads through a relay server.
+Both kinds are treated alike: a path works if the peer answers probes on it. The probes also perform
+NAT hole punching. Both peers probe each other's addresses at an interval that is shorter than the
+lifetime of a NAT mapping, so the two sides need no further coordination.
 
 All times are seconds on the same clock.
 """
@@ -19,25 +20,29 @@ from blixard.model.transport import PathKind
 BUSY_PROBE_SECONDS = 0.2
 """The probe interval of a path that carries data while another path could take over."""
 RETRY_PROBE_SECONDS = 0.4
-"""The probe interval after an unanswered probe, and while a path is held back (see `_is_held`)."""
+"""The probe interval after an unanswered probe.
+
+The interval also applies to a direct path that works again but is not trusted yet (see `_is_held`).
+"""
 KEEPALIVE_SECONDS = 5.0
-"""The longest probe interval. NATs keep a UDP mapping for 30 s or more."""
+"""The longest probe interval. It keeps NAT mappings alive, which last for 30 s or more."""
 FAST_RETRIES = 10
 """After this many unanswered probes, a path is probed only every `KEEPALIVE_SECONDS`."""
 
 SUSPECT_SECONDS = 0.25
 """If an answer is overdue by this time, data is also sent on a second path.
 
-The sum of this time and `BUSY_PROBE_SECONDS` must stay well below Raft's election timeout of 1 s.
+A broken path interrupts traffic for about this time plus `BUSY_PROBE_SECONDS`. That sum must stay
+well below Raft's election timeout of 1 s.
 """
 FAILED_SECONDS = 1.5
 FAILED_PROBES = 4
 """A path fails after `FAILED_SECONDS` and this many probes without an answer.
 
-Counting the probes keeps a stall of this process from being mistaken for a failed path.
+If only the time counted, a stall of this process would be mistaken for a failed path.
 """
 HOLD_SECONDS_MAX = 60.0
-"""The upper limit for how long a direct path must work before it is trusted after failures."""
+"""The longest time that a direct path must keep working to be preferred again after failures."""
 
 LEARNED_SECONDS = 600.0
 """How long a route that was learned from the peer is kept.
@@ -215,9 +220,10 @@ def _select(state: Selection, now: float) -> Selection:
 
 
 def _is_held(state: Selection, route: Route, now: float) -> bool:
-    """Return whether a working direct path is held back because direct paths failed recently.
+    """Return whether a working direct path still ranks below the relays.
 
-    The path must first keep working for some time. That time doubles with each failure.
+    After direct paths have failed, a direct path is preferred again only once it has kept working
+    for some time. That time doubles with each failure.
     """
     since = state.paths[route].working_since
     if route.kind is PathKind.RELAY or since is None or not state.direct_failures:

@@ -28,7 +28,8 @@ class SharedUdpPort:
     """One bound socket. Path packets go to `on_packets`, and QUIC datagrams go to the listener.
 
     Path packets use the QUIC listener's port, so that one firewall rule covers both kinds of
-    traffic. A node can then also send path packets to the address in another node's member record.
+    traffic. A node can then also send path packets to the address that the cluster state already
+    lists for another node.
     """
 
     def __init__(self, sock: socket.socket) -> None:
@@ -39,7 +40,8 @@ class SharedUdpPort:
         """Filters that see each QUIC datagram before the listener does.
 
         A filter returns True if it has handled the datagram, and the listener then does not receive
-        that datagram. Address discovery receives a relay's replies this way.
+        that datagram. The code that asks a relay for this node's public address receives the
+        replies this way.
         """
         self._listener: Receiver | None = None
         self._socket = UdpSocket(

@@ -1,4 +1,7 @@
-"""The QUIC client: an Endpoint over the connections to one peer."""
+"""The QUIC client: an Endpoint over the connections to one peer.
+
+The cluster incarnation is a number that increases with each recovery from lost quorum.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +36,9 @@ class QuicClient:
     :param token: an API token. Without a token, the certificate identifies the caller.
     :param caller: the caller's self-reported name.
     :param incarnation: the cluster incarnation, if the caller is a node.
-    :param principal: the principal on whose behalf a node calls, encoded in MessagePack.
-    :param address: that principal's address.
+    :param principal: the identity of the caller on whose behalf a node calls, encoded in
+        MessagePack.
+    :param address: that caller's address.
     """
 
     def __init__(

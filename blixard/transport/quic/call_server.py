@@ -1,4 +1,7 @@
-"""Serves the method table over QUIC: decodes a stream into a call and encodes the replies."""
+"""Serves the API over QUIC: decodes a stream into a call and encodes the replies.
+
+A call's head is its first frame, which holds the method name and other metadata.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Reads and writes one call's frames from coroutines, with backpressure in both directions."""
+"""Reads and writes one call's frames from coroutines, with backpressure in both directions.
+
+Buffered data is charged to the caller's memory budget, which limits the memory that all calls of
+one caller can occupy.
+"""
 
 from __future__ import annotations
 
@@ -235,7 +239,9 @@ class FramedStream:
             budget.charge(count)
         except BlixardError as error:
             self._budget_error = error
-            budget.release(-count)  # charge anyway, because `discard_input` releases these bytes
+            # A negative release charges the bytes despite the limit. That keeps the balance
+            # correct, because `discard_input` releases these bytes.
+            budget.release(-count)
             self.discard_input()
 
     def _release(self, count: int) -> None:

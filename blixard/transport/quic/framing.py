@@ -1,9 +1,9 @@
 """The wire format of calls on QUIC streams. Does no I/O.
 
-Each call has its own stream. The caller sends one byte with VERSION, then frames: the head, the
-request, and further items if the call is bidirectional. An upload's body follows its request
-unframed. The server responds with message frames, and with a final error frame on failure. Each
-direction ends with the end of the stream. A cancelled call resets the stream.
+Each call has its own stream. The caller sends one byte with VERSION, then frames: the head (the
+call's metadata), the request, and further items if the call is bidirectional. An upload's body
+follows its request unframed. The server responds with message frames, and with a final error frame
+on failure. Each direction ends with the end of the stream. A cancelled call resets the stream.
 
 A frame is its kind (one byte), its content length (four bytes, big-endian) and the content. Heads
 and errors are MessagePack; messages are the schema's protobuf.
@@ -46,9 +46,11 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     - `seconds`: the time until the deadline, or None.
     - `caller`: the caller's self-reported name.
     - `authorization`: ``Bearer blx_...``, or empty if the certificate identifies the caller.
-    - `incarnation`: the cluster incarnation as the calling node knows it; 0 for other callers.
-    - `principal`: the principal for which a node calls, in MessagePack; empty for its own calls.
-    - `address`: that principal's address.
+    - `incarnation`: the cluster incarnation as the calling node knows it; 0 for other callers. The
+      incarnation increases with each recovery from lost quorum.
+    - `principal`: the identity of the original caller if a node forwards the call, in MessagePack;
+      empty for the node's own calls.
+    - `address`: the original caller's address.
     """
 
     method: str

@@ -1,4 +1,7 @@
-"""Opens calls and peer streams to the cluster's other nodes over QUIC."""
+"""Opens calls and peer streams to the cluster's other nodes over QUIC.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,10 @@ class QuicPeers:
         self._pools: dict[int, tuple[str, ConnectionPool]] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
-        """Return an endpoint that acts for the principal of `call`, or for this node if None."""
+        """Return an endpoint whose calls carry the identity of the caller of `call`.
+
+        If `call` is None, the calls carry this node's identity.
+        """
         connections = self._pool_for(to)
         if call is None:
             return QuicClient(connections, incarnation=self._incarnation)

@@ -43,7 +43,7 @@ class Stream(Protocol):
     def write(self, data: bytes, *, end: bool = False) -> bool:
         """Send bytes. Return False if the writer should wait for `Reader.on_writable`.
 
-        After the last write, False means that much data is still unacknowledged.
+        After the last write, False means that a large amount of data is still unacknowledged.
         `Reader.on_writable` is then called when nearly all data is acknowledged. Data is buffered
         until it is acknowledged, so ignoring False costs memory. Writing to a broken stream does
         nothing.
@@ -107,8 +107,9 @@ class Engine(Protocol):
         """Connect to a peer whose certificate contains `server_name`.
 
         A node's certificate contains two names: one derived from its node number
-        (`NodeIdentity.host`) and one from its peer ID (`blixard.security.peer_id.host_of`). Pass
-        the second name to verify a peer ID regardless of the address.
+        (`NodeIdentity.host`) and one from its peer ID, which is its Ed25519 public key
+        (`blixard.security.peer_id.host_of`). Pass the second name to verify a peer ID regardless of
+        the address.
 
         :raises BlixardError: UNAVAILABLE if the peer does not respond; UNAUTHENTICATED if either
             side refuses the other's certificate; UNSUPPORTED if the peer does not know the ALPN; or

@@ -65,7 +65,7 @@ class TaskPool:
         task.add_done_callback(self._tasks.discard)
 
     def _spawn_for_remaining(self) -> None:
-        """Start a task for each job that the first task did not reach in its first run."""
+        """Start a task for each job that is still queued because an earlier job has suspended."""
         self._scheduled = False
         for _ in self._queue:
             self._spawn_worker()

@@ -1,8 +1,9 @@
-"""iroh's relay protocol, which forwards datagrams between peers that cannot reach each other.
+"""Forwards datagrams through a relay server between peers that cannot reach each other.
 
-A peer opens a WebSocket to a relay, and proves that it holds the Ed25519 key of its peer ID. The
-relay then forwards the datagrams that other peers address to this ID. The datagrams are QUIC
-packets, which the relay cannot decrypt.
+The protocol is that of the iroh networking library. A peer is identified by its peer ID, which is
+an Ed25519 public key. The peer opens a WebSocket to a relay, and proves that it holds the private
+key. The relay then forwards the datagrams that other peers address to this ID. The datagrams are
+QUIC packets, which the relay cannot decrypt.
 
 Start with `blixard.transport.relay.frames`. A node uses `blixard.transport.relay.client`, and
 `blixard relay` runs `blixard.transport.relay.server`. `blixard.transport.relay.discovery` tells a

@@ -189,8 +189,8 @@ class RelayClient:
             return error
 
     async def _send_pings(self) -> NoReturn:
-        # Count intervals instead of seconds, so that a stall of this process is not blamed on the
-        # relay.
+        # Count ping intervals instead of elapsed seconds. Otherwise, after a stall of this process,
+        # the relay would appear to have been silent for too long.
         self._silent_pings = 0
         while self._silent_pings < self._settings.silent_pings:
             self._silent_pings += 1

@@ -1,8 +1,8 @@
 """Encodes and decodes the frames of iroh's relay protocol, versions 1 and 2. No I/O.
 
 Each binary WebSocket message is one frame: a type, then a body. The type is a QUIC variable-length
-integer, which takes one byte for all known types. A peer ID is 32 bytes in a frame, and 64 hex
-digits everywhere else.
+integer, which takes one byte for all known types. A peer ID is a client's Ed25519 public key. It
+takes 32 bytes in a frame, and 64 hex digits everywhere else.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ PING_BYTES = 8
 _ID_END = 1 + 32
 _DATAGRAM_HEADER_BYTES = _ID_END + 1
 _BATCH_HEADER_BYTES = _DATAGRAM_HEADER_BYTES + 2
-# iroh includes the type byte in its size limit when it sends a frame, so an iroh relay cannot
-# forward a longer datagram.
+# The longest datagram that an iroh relay can forward. When iroh sends a frame, it applies the limit
+# for the body to the entire frame, including the type byte.
 DATAGRAM_BYTES_MAX = BODY_BYTES_MAX - _BATCH_HEADER_BYTES
 _NO_ECN = b"\0"
 _SIGNATURE_BYTES = 64
@@ -103,7 +103,7 @@ def client_auth(key: Ed25519PrivateKey, challenge: bytes) -> bytes:
 
 
 def verify_client_auth(frame: bytes, challenge: bytes) -> str | None:
-    """Return the peer ID that the client has proved, or None if the signature is invalid.
+    """Return the client's authenticated peer ID, or None if the signature is invalid.
 
     :raises FrameError: if the frame is malformed.
     """

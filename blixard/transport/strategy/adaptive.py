@@ -1,6 +1,6 @@
 """Chooses the transport for Raft messages to a node from measured round-trip times.
 
-Raft waits for the slower replies, so transports are compared by the expected worst case rather than
+Slow replies delay Raft's commits, so transports are compared by the expected worst case rather than
 the average. The expected worst case is the smoothed round-trip time plus four times its deviation,
 as in TCP's retransmission timeout (RFC 6298). Packet loss raises the value, because retransmitted
 packets arrive late.
@@ -18,7 +18,11 @@ from blixard.model.transport import CircuitState, TransportKind
 SAMPLES_MIN = 10
 """Samples required of each transport before the transports are compared."""
 SWITCH_RATIO = 0.75
-"""The other transport is better if its expected time is at most this share of the current one's."""
+"""The threshold for switching transports.
+
+The other transport counts as better if its expected worst case is at most this fraction of the
+value for the transport in use.
+"""
 SWITCH_AFTER_SECONDS = 30.0
 """How long the other transport must stay better before the switch."""
 

@@ -75,7 +75,7 @@ class CallAttempts:
 
 
 class Attempt:
-    """Context manager for one attempt. Records the outcome in the link and the metrics."""
+    """Context manager for one attempt. Records the outcome in the circuit breaker and metrics."""
 
     def __init__(self, link: Link, links: NodeLinks, method: Method) -> None:
         self.link = link

@@ -51,7 +51,8 @@ def after_failure(circuit: Circuit, *, started_at: float, now: float) -> Circuit
     """Return the circuit after the transport failed to deliver a call or its reply.
 
     One failure opens the circuit, because another transport is available and the first backoff is
-    short. Concurrent failures, and failures while the circuit is not closed, count once.
+    short. A failure is ignored if the circuit is already open or half open, or if the call began
+    before the last state change.
     """
     if started_at < circuit.since or circuit.state is not CircuitState.CLOSED:
         return circuit

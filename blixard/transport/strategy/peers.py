@@ -23,7 +23,9 @@ class PeerTransport(Protocol):
     """One transport to the other nodes, addressed by node number."""
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
-        """Return an endpoint that acts for the principal of `call`, or for this node if None.
+        """Return an endpoint whose calls carry the identity of the caller of `call`.
+
+        If `call` is None, the calls carry this node's identity.
 
         An endpoint is created per call and is not closed afterwards.
 
@@ -33,7 +35,10 @@ class PeerTransport(Protocol):
 
 
 class RelayedTransport(PeerTransport, Protocol):
-    """QUIC that can send through a relay. Replaces plain QUIC if either node has a relay."""
+    """QUIC that can send through a relay. Replaces plain QUIC if either node has a relay.
+
+    A relay is a server that forwards packets between nodes behind NAT.
+    """
 
     def is_relayed(self, member: int) -> bool:
         """Return whether this node or the given node has a relay."""

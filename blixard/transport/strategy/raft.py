@@ -1,4 +1,8 @@
-"""Opens Raft's peer streams over the transport that the setting ``raft_transport`` selects."""
+"""Opens Raft's peer streams over the transport that the setting ``raft_transport`` selects.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes. A probe is a health
+check call that tests one transport to a node.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +32,8 @@ class RaftStreams:
     background.
 
     Raft cannot wait for a probe. A stream therefore starts on a transport that is known to work,
-    and switches once the preferred transport has replied. A switch can duplicate or delay messages,
-    which Raft tolerates.
+    and switches once the node has answered a probe on the preferred transport. A switch can
+    duplicate or delay messages, which Raft tolerates.
 
     :param links: returns the health state of the transports to a node.
     """
@@ -116,7 +120,7 @@ def _best_transport(links: NodeLinks, preferred: TransportOrder) -> TransportKin
 
 
 class _TrackedStream:
-    """A peer stream that reports its successes and failures to its link.
+    """A peer stream that reports its successes and failures to the transport's circuit breaker.
 
     :param is_best: returns whether this transport is still the best choice.
     """

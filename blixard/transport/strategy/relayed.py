@@ -1,4 +1,7 @@
-"""Selects the transport of peer streams to a node that gRPC may be unable to reach."""
+"""Selects the transport of peer streams to a node that gRPC may be unable to reach.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes.
+"""
 
 from __future__ import annotations
 

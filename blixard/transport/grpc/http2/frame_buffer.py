@@ -14,15 +14,18 @@ from blixard.transport.grpc.http2.faults import ConnectionFault
 PAYLOAD_BYTES_MAX = 32_768
 """Maximum frame size.
 
-Processing costs time per frame, so uploads benefit from large frames. A client that never completes
-a frame makes the server buffer this much.
+Each frame has a fixed processing cost, so uploads benefit from large frames. A client that never
+completes a frame makes the server buffer this much.
 """
 
 HEADER_BLOCK_BYTES_MAX = 64 * 1024
 """Maximum size of one call's compressed headers, across all their frames."""
 
 EMPTY_FRAMES_MAX = 10_000
-"""Maximum number of frames without payload, such as pings and resets, per check interval."""
+"""Maximum number of frames without payload between two calls of `FrameBuffer.reset_counters`.
+
+Pings and resets count as such frames.
+"""
 
 _PREFACE_BYTES = 24
 _FRAME_HEADER_BYTES = 9

@@ -31,7 +31,10 @@ HEADERS_BYTES_MAX = 32 * 1024
 """Maximum header list size, as RFC 9113 counts it."""
 
 _CONNECTION_WINDOW_BYTES = 16 * MIB
-"""The flow control window across all streams. The client's memory budget limits buffered data."""
+"""The flow control window across all streams.
+
+The window can be large, because buffered data is limited separately by the client's `MemoryBudget`.
+"""
 
 PART_BYTES = 16_384
 """The largest frame that is sent. Every client accepts this size."""
@@ -73,9 +76,9 @@ class _Connection(H2Connection):
     def open_inbound_streams(self) -> int:
         """An upper bound on the number of open streams.
 
-        h2 reads this property for each new stream and would scan all streams each time. This
-        override scans only when the count has doubled since the last scan, or has reached the
-        limit.
+        h2 reads this property for each new stream, and h2's implementation scans all streams each
+        time. This override scans only when the number of streams has doubled since the last scan,
+        or has reached `STREAMS_MAX`.
         """
         count = len(self.streams)
         if count >= self._exact_count_threshold:
@@ -290,7 +293,7 @@ class Session:
             self._http.ping(_KEEPALIVE_PING)
 
     def reset_stalled_streams(self) -> None:
-        """Reset the blocked streams that have made no progress since the previous call."""
+        """Reset the blocked streams that have sent nothing since this method last ran."""
         for stream in tuple(self._blocked):
             if stream.sent_bytes == stream.sent_at_last_check:
                 self.reset(stream, ErrorCodes.CANCEL)

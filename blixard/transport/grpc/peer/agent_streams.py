@@ -19,7 +19,7 @@ _index_decoder = msgspec.msgpack.Decoder(int)
 
 
 async def follow(streams: PeerStreams, to: int, after: int) -> AsyncGenerator[bytes, None]:
-    """Yield a member's update frames for the entries after index ``after``."""
+    """Stream a member's committed log entries after index ``after``, as encoded frames."""
     stream = streams.open(to, FOLLOW)
     try:
         await stream.wait_accepted()
@@ -36,7 +36,7 @@ async def follow(streams: PeerStreams, to: int, after: int) -> AsyncGenerator[by
 async def serve_follow(
     inbox: Inbox, agent: int, frames: AsyncIterator[bytes]
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the frames for an agent node that follows this member."""
+    """Yield the frames for an agent node that copies this member's log."""
     first = await anext(frames, None)
     if first is None:
         return  # the agent node has disconnected

@@ -124,7 +124,8 @@ class Channels:
     def connection_to(self, member: int, traffic_class: TrafficClass) -> Connection:
         """Return the connection to a node.
 
-        :raises BlixardError: UNAVAILABLE if the node's address is not known, or leads to this node.
+        :raises BlixardError: UNAVAILABLE if the node's address is not known, or is the same as this
+            node's address. Nodes behind different NATs can have the same private address.
         """
         target = self._find_address(member)
         connection = self._connections.get((member, traffic_class))
@@ -151,7 +152,8 @@ class Channels:
     def on_contact(self, member: int) -> None:
         """Refresh the connections to a node that has just contacted this node.
 
-        Connections to an outdated address are replaced. Failed connections skip their backoff.
+        Connections to an outdated address are replaced. Failed connections are replaced too, so
+        that the next call does not wait for the reconnect backoff.
         """
         target = self._find_address(member)
         for traffic_class in TrafficClass:

@@ -40,7 +40,10 @@ class Forwarder:
                 yield item
 
     def endpoint(self, to: int, call: Call | None) -> GrpcClient:
-        """Return an endpoint that acts for the principal of `call`, or for this node if None."""
+        """Return an endpoint whose calls carry the identity of the caller of `call`.
+
+        If `call` is None, the calls carry this node's identity.
+        """
         connection = self._channels.connection_to(to, TrafficClass.BULK)
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata
         if call is not None:
@@ -59,7 +62,7 @@ def forwarded_origin(guard: MembershipGuard, context: Any) -> Origin:
     """Return the origin of a call that another node has sent.
 
     If the node forwards a principal (the original caller's identity), that principal is trusted. If
-    it forwards none, the node itself is the caller.
+    no principal is forwarded, the node itself is the caller.
 
     :raises BlixardError: if the sending node is refused.
     """

@@ -1,4 +1,8 @@
-"""Connects this node to the other nodes, for Raft traffic and forwarded API calls."""
+"""Connects this node to the other nodes, for Raft traffic and forwarded API calls.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes. A relay is a server
+that forwards packets between nodes behind NAT.
+"""
 
 from __future__ import annotations
 
@@ -150,7 +154,7 @@ class PeerNetwork:
         self._channels.advertise(address)
 
     def connect_to(self, members: Sequence[int]) -> None:
-        """Connect to nodes now, so that they notice this node's return immediately."""
+        """Connect to nodes now, so that they notice immediately that this node is up again."""
         for member in members:
             self._sender(member).wake()
 
@@ -182,7 +186,7 @@ class PeerNetwork:
         return await proposer.propose(payloads)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Yield a member's update frames for the entries after index ``after``."""
+        """Stream a member's committed log entries after index ``after``, as encoded frames."""
         return agent_streams.follow(self.streams, to, after)
 
     async def read_index(self, to: int) -> int:

@@ -68,7 +68,7 @@ class _Proposal:
 
 
 class Proposer:
-    """Pipelines proposals to one node over one peer stream. No proposal is sent twice."""
+    """Pipelines proposals to one node over one long-lived stream. No proposal is sent twice."""
 
     def __init__(
         self, member: int, streams: PeerStreams, *, on_failure: Callable[[BaseException], None]
@@ -123,7 +123,9 @@ class Proposer:
             self._bytes = 0
 
     async def _run_stream(self) -> None:
-        """Open a stream and send proposals on it. Return when the stream is superseded.
+        """Open a stream and send proposals on it.
+
+        Return when a better connection to the node exists, so that the caller opens a new stream.
 
         :raises BlixardError: on failure.
         """

@@ -1,4 +1,7 @@
-"""Sends Raft messages to one node over a peer stream, and reconnects when the stream fails."""
+"""Sends Raft messages to one node over a peer stream, and reconnects when the stream fails.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +93,9 @@ class Sender:
                 self._backoff = min(2 * self._backoff, BACKOFF_MAX_SECONDS)
 
     async def _run_stream(self) -> None:
-        """Open a stream and send messages on it. Return when the stream is superseded.
+        """Open a stream and send messages on it.
+
+        Return when a better connection to the node exists, so that the caller opens a new stream.
 
         :raises BlixardError: if the stream fails.
         """

@@ -1,4 +1,7 @@
-"""The listener for other nodes. Serves peer streams, including Raft's, and forwarded API calls."""
+"""The listener for other nodes. Serves peer streams, including Raft's, and forwarded API calls.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,8 @@ _HANDLER_ATTRIBUTES = ("unary_unary", "unary_stream", "stream_unary", "stream_st
 class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
     """Serves only cluster members: `guard` checks every call first.
 
-    :param on_contact: called with (number, address) when a node opens a MESSAGES or FOLLOW stream.
+    :param on_contact: called with (number, address) when a node opens a stream to send Raft
+        messages (MESSAGES) or to copy the log (FOLLOW).
     """
 
     def __init__(self, guard: MembershipGuard, *, on_contact: Callable[[int, str], None]) -> None:
@@ -175,7 +179,8 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """Implement `blixard.transport.peer_streams.ServeStream` for any transport.
 
         A new stream first ends the node's previous stream of the same purpose and waits for that
-        stream to finish. Image and replication streams are exempt, because a node may have many.
+        stream to finish. Image and replication streams are exempt, because a node may have many of
+        them open at once.
         """
         if purpose not in self._stream_handlers:
             raise BlixardError(

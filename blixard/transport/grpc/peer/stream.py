@@ -1,4 +1,7 @@
-"""Implements peer streams as bidirectional gRPC calls, with failures as BlixardErrors."""
+"""Implements peer streams as bidirectional gRPC calls, with failures as BlixardErrors.
+
+A peer stream is a long-lived, bidirectional stream of frames between two nodes.
+"""
 
 from __future__ import annotations
 
@@ -130,8 +133,8 @@ class GrpcPeerStream:
 def _check_cancelled() -> None:
     """Re-raise a cancellation that grpc swallowed.
 
-    If a task is cancelled while its call starts, grpc reports only that the call has ended, and the
-    task would keep running.
+    If a task is cancelled while its call starts, grpc reports only that the call has ended, and
+    does not raise CancelledError. Without this check, the task would keep running.
     """
     task = asyncio.current_task()
     if task is not None and task.cancelling():

@@ -60,7 +60,8 @@ class QuicAcceptor:
         Returns the new connection if the datagram starts one.
         """
         if datagram and not datagram[0] & LONG_HEADER:
-            # The datagram belongs to a forgotten connection, most likely from before a restart.
+            # The datagram belongs to a connection that this node no longer knows, most likely from
+            # before a restart.
             if reset := self._identity().tokens.reset_packet(datagram, destination_id(datagram)):
                 self.port.send([(reset, address)])
             return None

@@ -1,9 +1,9 @@
 """BBR-style congestion control, based on the delivery rate rather than on loss. Does no I/O.
 
 Cubic and Reno treat each loss as a full queue. On a 20 ms path with 1% loss they reach a thirtieth
-of its capacity. This controller measures the delivery rate once per round trip, paces at the best
-rate of the recent rounds, and keeps about two round trips of data in flight. It follows Cardwell et
-al., "BBR: Congestion-Based Congestion Control" (2016), and uses none of their code.
+of the path's capacity. This controller measures the delivery rate once per round trip, paces at the
+best rate of the recent rounds, and keeps about two round trips of data in flight. It follows
+Cardwell et al., "BBR: Congestion-Based Congestion Control" (2016), and uses none of their code.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Bbr(QuicCongestionControl):
         self._budget_updated_at = 0.0
         self._resumes_at = 0.0
         self.large_datagram_losses = 0
-        """How often large datagrams were lost since a large datagram was last acknowledged.
+        """The number of loss events for large datagrams since such a datagram was acknowledged.
 
         A datagram is large if it exceeds QUIC's minimum size. MTU probes, which exceed
         `datagram_size`, are not counted.
@@ -90,8 +90,8 @@ class Bbr(QuicCongestionControl):
     def on_batch_built(self, *, app_limited: bool) -> None:
         """Record that a batch of packets was built and counted.
 
-        :param app_limited: the sender ran out of data, so this round is application-limited and
-            does not measure the path.
+        :param app_limited: the sender ran out of data, so this round is application-limited and its
+            delivery rate may be below the path's capacity.
         """
         self._reserved_bytes = 0
         self._app_limited = self._app_limited or app_limited

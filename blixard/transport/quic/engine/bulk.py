@@ -1,8 +1,8 @@
 """Adds fast paths to aioquic's connection for bulk transfers: packets filled by one stream.
 
-In Python, most of a packet's cost is classifying it. After the handshake, nearly all packets arrive
-on the same path with the same connection ID, and nearly all outgoing packets carry the next bytes
-of one stream. All other packets take aioquic's normal path.
+In Python, most of the CPU time per packet goes into deciding how to handle the packet. After the
+handshake, nearly all packets arrive on the same path with the same connection ID, and nearly all
+outgoing packets carry the next bytes of one stream. All other packets take aioquic's normal path.
 """
 
 from __future__ import annotations

@@ -38,7 +38,8 @@ logging.getLogger("quic").setLevel(logging.CRITICAL)
 _MTU_RESET_THRESHOLD = 2
 """The threshold at which the MTU falls back to the minimum.
 
-It applies both to unanswered loss probes and to losses of large datagrams.
+Two counters are compared with the threshold: consecutive probe timeouts (PTO, RFC 9002), and losses
+of large datagrams.
 """
 
 _CREDIT_STEPS = 4

@@ -63,9 +63,9 @@ class DelayedAckConnection(ShortStreamConnection):
         stream: QuicStream,
         max_offset: int,
     ) -> int:
-        # aioquic polls all streams for each packet, even if the packet is already full, so return
-        # early. Check only the buffer space, not the congestion window, because loss probes must be
-        # able to carry data.
+        # Return early if the packet is full, because aioquic still calls this method for every
+        # stream. Do not check the congestion window here: a loss probe must be able to carry data
+        # even if that window is full.
         if builder.remaining_buffer_space < _FRAME_SPACE_MIN:
             return 0
         return super()._write_stream_frame(builder, space, stream, max_offset)

@@ -42,11 +42,13 @@ class DatagramPort(Protocol):
 
 
 class Link:
-    """Implements `blixard.transport.quic.ports.Connection`. Exposed only once authenticated.
+    """Implements `blixard.transport.quic.ports.Connection`.
+
+    The application receives the connection only after the peer has been authenticated.
 
     :param authenticate: called when the connection is established. Returns the callback for the
-        peer's streams, or None to reset them. A BlixardError closes the connection with its
-        message.
+        peer's streams, or None to reset those streams. If it raises a BlixardError, the connection
+        is closed with the error's message.
     :param on_closed: called when the connection becomes unusable. `termination` has the reason.
     :param on_handshake_done: called once, when the connection is established or its state is
         discarded.
@@ -211,7 +213,7 @@ class Link:
         self._arm_timer()
 
     def _send_short_streams(self) -> None:
-        """Send finished short streams now. `flush` sends the rest later."""
+        """Send the finished streams that fit into one frame. `flush` sends the rest later."""
         if self._core.termination is None:
             self._port.send(self._core.short_stream_datagrams(self._loop.time()))
 

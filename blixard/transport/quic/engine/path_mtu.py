@@ -1,7 +1,7 @@
 """Path MTU discovery (RFC 8899): probes larger datagram sizes and uses those that arrive.
 
-The CPU time per datagram hardly depends on its size, so jumbo frames make bulk transfers four times
-cheaper.
+The CPU time per datagram hardly depends on the datagram's size, so jumbo frames cut the CPU time of
+bulk transfers to a quarter.
 """
 
 from __future__ import annotations

@@ -31,8 +31,8 @@ class ResetTokens:
     def reset_packet(self, datagram: bytes, connection_id: bytes) -> bytes:
         """Return the reset packet that answers `datagram`, or b'' if `datagram` is too short.
 
-        A reset is always shorter than its trigger, so that two nodes cannot reset each other
-        forever.
+        A reset is always shorter than the datagram that it answers, so that two nodes cannot reset
+        each other forever.
         """
         length = min(len(datagram) - 1, 2 * _RESET_BYTES_MIN)
         if length < _RESET_BYTES_MIN:

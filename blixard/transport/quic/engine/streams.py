@@ -18,10 +18,10 @@ The writer is notified once the unacknowledged bytes have fallen to half of this
 """
 
 SHORT_STREAM_BATCH = 32
-"""The number of finished short streams (streams that fit into one frame) that triggers a send.
+"""Short streams are sent as soon as this many of them are finished.
 
-The batch is sent without waiting for the end of the event loop iteration, so that the peer can
-start working on it.
+A stream is short if it fits into one frame. The batch is sent without waiting for the end of the
+event loop iteration, so that the peer can start working on it.
 """
 
 REFUSED = 0x1
@@ -137,7 +137,7 @@ class StreamTable:
             self._drained.set()
 
     def reset_all(self, code: int) -> None:
-        """Break all streams, because the connection has ended."""
+        """Reset all streams, because the connection has ended."""
         streams = {*self._open.values(), *self._blocked}
         self._open.clear()
         self._blocked.clear()

@@ -84,8 +84,8 @@ class UdpSocket:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         self._can_segment = _can_segment(sock)
         # uvloop permanently stops watching a socket that has a pending error. uvloop is therefore
-        # given these epoll objects to watch instead of the socket. They become readable when the
-        # socket is readable or writable.
+        # given these epoll objects to watch instead of the socket. `_readable` signals that the
+        # socket is readable, and `_writable` that the socket is writable.
         self._readable, self._writable = select.epoll(), select.epoll()
         self._readable.register(sock.fileno(), select.EPOLLIN)
         self._loop.add_reader(self._readable.fileno(), self._read)
@@ -166,7 +166,8 @@ class UdpSocket:
             return False
         except OSError as error:
             if len(run) > 1 and error.errno in (errno.EIO, errno.EINVAL, errno.EOPNOTSUPP):
-                # Segmentation is unavailable: some devices have no checksum offload.
+                # UDP_SEGMENT needs checksum offload, which some devices lack. Send the datagrams
+                # one at a time.
                 self._can_segment = False
                 return all(self._write([datagram], address) for datagram in run)
         return True

@@ -23,7 +23,7 @@ from blixard.transport.quic.engine.udp import UdpSocket
 from blixard.transport.relay.discovery.connection import ALPN, Address, DiscoveryConnection, Driver
 
 _IDLE_SECONDS = 35.0
-"""iroh keeps its connection open, and sends a keepalive every 25 seconds."""
+"""Longer than the 25 seconds between the keepalives of an iroh client, which stays connected."""
 
 _HANDSHAKE_INTERVAL_SECONDS = 0.02
 _HANDSHAKE_BURST_SECONDS = 1.0

@@ -8,7 +8,7 @@ import msgspec
 
 
 class Access(msgspec.Struct, frozen=True, kw_only=True):
-    """A client is admitted if its peer ID is listed, or if it presents one of the tokens.
+    """A client is admitted if its peer ID (public key) is listed, or if it has one of the tokens.
 
     The default admits nobody. ``repr`` omits the tokens.
     """
@@ -21,7 +21,7 @@ class Access(msgspec.Struct, frozen=True, kw_only=True):
         return f"Access({len(self.peer_ids)} peer IDs, {len(self.tokens)} tokens)"
 
     def admits(self, peer_id: str, token: str) -> bool:
-        """Return whether a client that has proved `peer_id` may use the relay."""
+        """Return whether a client that has authenticated as `peer_id` may use the relay."""
         return peer_id in self.peer_ids or _is_among(token, self.tokens)
 
     def admits_to_metrics(self, token: str) -> bool:

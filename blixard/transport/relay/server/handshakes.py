@@ -35,8 +35,8 @@ class Handshakes:
         self._open[connection] = (host, timer)
         self._per_host[host] += 1
         if self._per_host[host] > self._limits.handshakes_per_address:
-            # Drop the oldest connection, so that idle connections cannot lock out other clients
-            # behind the same NAT.
+            # Drop this address's oldest connection instead of the new connection, so that idle
+            # connections cannot lock out other clients behind the same NAT.
             oldest = next(each for each, (other, _) in self._open.items() if other == host)
             self._abort(oldest, "too_many_handshakes")
         elif len(self._open) > _HANDSHAKES_MAX:

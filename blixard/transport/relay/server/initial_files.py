@@ -39,7 +39,7 @@ def create_missing(directory: Path, names: Sequence[str], port: int, now: dateti
 
     Existing files are kept, except for the relay's certificate and key. These two files are
     replaced if the certificate does not list exactly `names`, or if the key is missing or does not
-    match. A certificate that the private CA did not issue is never replaced.
+    match. Only a certificate from the private CA is ever replaced.
 
     :param names: the DNS names and IP addresses at which clients reach the relay.
     :raises BlixardError: INVALID_ARGUMENT for an invalid name; FAILED_PRECONDITION if the

@@ -8,7 +8,7 @@ import msgspec
 
 _MIB = 1024 * 1024
 _FRAME_COST_MIN = 2048
-"""The minimum size that a frame counts toward the rate limit.
+"""Each frame counts as at least this many bytes toward the rate limit.
 
 Small frames use little bandwidth, but still cost CPU time.
 """

@@ -20,11 +20,31 @@ class RelayMetrics:
             "files_valid", "1 if the latest reload of the certificate and access files succeeded."
         )
         self.accepted = self._counter("accepted_connections", "Connections that authenticated.")
-        self.refused = self._counter("refused_connections", "Refused connections.", "reason")
-        self.closed = self._counter("closed_connections", "Ended connections.", "reason")
+        self.refused = self._counter(
+            "refused_connections",
+            "Refused connections, by reason: not_authorized (neither the client's public key nor "
+            "its token is listed), bad_signature (the client did not prove that it holds its "
+            "key), too_many_connections, too_many_handshakes (too many unauthenticated "
+            "connections), handshake_timeout, protocol_error, or shutdown (the relay is "
+            "stopping).",
+            "reason",
+        )
+        self.closed = self._counter(
+            "closed_connections",
+            "Authenticated connections that ended, by reason: disconnected (by the client or the "
+            "network), ping_timeout, protocol_error, replaced (by a newer connection with the "
+            "same key), revoked (the client's access was removed), or shutdown (the relay is "
+            "stopping).",
+            "reason",
+        )
         self.forwarded_frames = self._counter("forwarded_frames", "Frames queued for a receiver.")
         self.forwarded_bytes = self._counter("forwarded_bytes", "Bytes queued for a receiver.")
-        self.dropped_frames = self._counter("dropped_frames", "Undelivered frames.", "reason")
+        self.dropped_frames = self._counter(
+            "dropped_frames",
+            "Undelivered frames, by reason: queue_full (the receiver reads too slowly) or "
+            "unknown_peer (the receiver is not connected).",
+            "reason",
+        )
         self.throttled_seconds = self._counter(
             "throttled_seconds", "Time for which clients were paused by the rate limit."
         )

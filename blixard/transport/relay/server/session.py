@@ -95,8 +95,9 @@ class Session:
         """Stop reading for a while, so that TCP slows the client down."""
         now = self._loop.time()
         if self._throttled_at is None or now - self._throttled_at >= _THROTTLE_NOTICE_SECONDS:
-            # The client's pings wait behind its datagrams. The repeated notice shows the client
-            # that the relay is not frozen.
+            # The relay cannot answer the client's pings in time, because they are queued behind the
+            # client's unread datagrams. Repeat the "rate limited" status, so that the client does
+            # not consider the relay frozen.
             self._throttled_at = now
             self._send_status()
         self._metrics.throttled_seconds.inc(seconds)
