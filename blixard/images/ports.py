@@ -42,8 +42,9 @@ class StreamOrder(Value, frozen=True):
     """A request to serve an image over NBD while the image is being fetched.
 
     :param boot_trace: the chunks to fetch before the rest of the image, in order.
-    :param trusted_manifest: the digest of a manifest (a list of chunk hashes) whose chunks may be
-        served at once. Any other manifest must first be confirmed by two nodes.
+    :param trusted_manifest: the digest of a manifest (a list of chunk hashes) that is known to
+        belong to the image. If the transfer uses this manifest, chunks are served as they arrive.
+        With any other manifest, that happens only if `FetchOrder.is_confirmed` is true.
     """
 
     sha256: str
@@ -61,13 +62,13 @@ class ImageStream(Protocol):
     """
 
     async def serve(self) -> None:
-        """Start serving. Repeat the call regularly, so that serving continues after a crash.
+        """Start serving. Repeat the call regularly, to restart a crashed serving process.
 
         :raises BlixardError: if the serving process cannot be started.
         """
 
     async def check(self, seconds: float) -> None:
-        """Start serving, and wait for the image's header and the ranges of all failed reads.
+        """Start serving, and wait for the image's header and all data that failed reads need.
 
         :raises BlixardError: UNAVAILABLE after `seconds`; INVALID_ARGUMENT for a bad header.
         """

@@ -1,7 +1,8 @@
 """Implements the content-addressed image store: sparse files named after their SHA-256.
 
-An image's metadata is read from the file's header, so there is no second record that could
-disagree with the file. An image is added atomically, and its content never changes.
+An image's metadata is read from the file's header, so there is no second record that could disagree
+with the file. An image is added atomically, and its content never changes. An image's manifest
+lists the digests of the image's chunks.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class ImageStore:
     :param max_virtual_size_bytes: the maximum virtual disk size of an imported image.
     :param check_tables: checks a qcow2 image, given its descriptor, before the image is stored, and
         raises BlixardError to reject it. If None, only the header is checked.
-    :param manifest_kind: returns the kind of manifest to create for a new import.
+    :param manifest_kind: returns the hash algorithm for the manifest of a new import.
     """
 
     def __init__(
@@ -190,7 +191,7 @@ class ImageStore:
 
         A corrupt or unreadable image is marked as damaged: `hold` refuses the image and `get`
         returns None, until an import of the same content repairs it or a later verification
-        succeeds. Existing disks that are based on the image are not stopped.
+        succeeds. Guests whose disks already use the image as a backing file keep running.
 
         :param step: reads the next slice, like `FileHasher.step`. The default is not rate-limited.
         :raises BlixardError: INTERNAL if the damage marker cannot be written.
@@ -255,7 +256,7 @@ class ImageStore:
         Callers of `hold` wait until the claim is released. The yielded function returns False if
         the image does not exist.
 
-        :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
+        :raises BlixardError: FAILED_PRECONDITION if `hold` or another `claim` has locked the image.
         """
         path = self.path(sha256)
         async with self._locks.claim(path) as exists:

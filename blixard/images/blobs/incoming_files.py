@@ -56,7 +56,7 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
         except BaseException:
             os.close(fd)
             raise
-        os.close(fd)  # published or removed between the open and the lock
+        os.close(fd)  # moved to the store or removed between the open and the lock
 
 
 def _make_writable(path: Path) -> None:
@@ -64,7 +64,8 @@ def _make_writable(path: Path) -> None:
 
     A process that dies while adding the file to the store leaves the file read-only.
 
-    If the file is already linked into the store, it must never change, so `path` is unlinked.
+    If the process had already hard-linked the file into the store, `path` is unlinked instead,
+    because a stored image must never change.
     """
     with (
         suppress(FileNotFoundError, BlockingIOError),  # no file, or another transfer has the lock
@@ -173,7 +174,7 @@ def measure(layout: Layout, now: float) -> tuple[int, int]:
             file_stat = path.stat()
             allocated = file_stat.st_blocks * 512
             if file_stat.st_nlink > 1:
-                continue  # already published, so counted as a stored image
+                continue  # already linked into the store, so counted as a stored image
             if now - changed_at < ABANDONED_SECONDS:
                 active_bytes += allocated
             else:
@@ -185,11 +186,11 @@ def _files(layout: Layout) -> list[tuple[float, Path]]:
     """Return the modification time (Unix seconds) and path of each incoming file, oldest first.
 
     A process may die after linking a file into the store, but before unlinking it from `arriving/`.
-    Such a leftover file gets the time 0, so it sorts first.
+    The returned time of such a leftover file is 0, so that it sorts first.
     """
     files = []
     for path in layout.incoming.iterdir():
-        with suppress(FileNotFoundError):  # published meanwhile
+        with suppress(FileNotFoundError):  # moved to the store meanwhile
             if not path.suffix:
                 file_stat = path.stat()
                 files.append((file_stat.st_mtime if file_stat.st_nlink == 1 else 0.0, path))
@@ -198,7 +199,8 @@ def _files(layout: Layout) -> list[tuple[float, Path]]:
 
 def _remove_unused(layout: Layout, path: Path) -> None:
     """Remove an incoming file unless a transfer has locked it."""
-    # The file may have been resumed and published in the meantime, or a transfer may have the lock.
+    # A transfer may have completed the file and moved it to the store in the meantime, or may still
+    # have the lock.
     with (
         suppress(FileNotFoundError, BlockingIOError),
         closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd,

@@ -1,4 +1,7 @@
-"""Adds a complete, verified file to the image store. Blocking; raises OSError."""
+"""Adds a complete, verified file to the image store. Blocking; raises OSError.
+
+An image's manifest lists the digests of the image's chunks.
+"""
 
 from __future__ import annotations
 
@@ -27,11 +30,11 @@ def publish(
 ) -> StoredImage:
     """Flush a file, hard-link it into the store with its manifest, and return the stored image.
 
-    If the store already has the image, the existing file is kept. Running VMs may have that file
-    open, and `ImageStore.hold` may have locked it. This function uses a hard link because a rename
-    would replace the existing file. A damaged image is repaired in place, and replaced only if the
-    repair fails. The damage marker is removed after the correct file is durable, so a crash never
-    leaves a damaged image unmarked.
+    If the store already has the image, the existing file is kept, because running VMs may have that
+    file open, and `ImageStore.hold` may have locked it. This function uses a hard link because a
+    rename would replace the existing file. A damaged image is repaired in place, and replaced only
+    if the repair fails. The damage marker is removed after the correct file is durable, so a crash
+    never leaves a damaged image unmarked.
 
     :param path: the file's temporary name, on the same file system. The caller removes that name.
     """

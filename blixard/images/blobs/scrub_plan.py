@@ -24,7 +24,8 @@ def next_due(
     """Return the image that is due first, normally the least recently verified image.
 
     Verification times are stored on disk, so the schedule survives a daemon restart. If the clock
-    was ahead, an image's verification time may lie in the future. Such an image is due immediately.
+    has been set back, an image's verification time may lie in the future. Such an image is due
+    immediately.
 
     :param verified: the time of each image's last verification, whatever the result. For an image
         that was never verified, this is the time at which it was stored.

@@ -46,7 +46,7 @@ class SpaceLedger:
         :param needed_bytes: the minimum increase.
         :param wanted_bytes: the preferred increase, granted as far as space is available.
         :param free_bytes: the current free space of the file system.
-        :param used_bytes: the current disk usage of the published images.
+        :param used_bytes: the current disk usage of the stored images.
         :raises BlixardError: RESOURCE_EXHAUSTED.
         """
         available = free_bytes - self.pending_bytes

@@ -21,7 +21,8 @@ class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     :param size_bytes: the file's length, including holes. The SHA-256 covers the holes too.
     :param allocated_bytes: the disk space that the file uses.
     :param virtual_size_bytes: the size of the disk that a guest sees.
-    :param manifest_digest: the digest of the image's manifest, or '' if there is none yet.
+    :param manifest_digest: the digest of the image's manifest (its list of chunk hashes), or '' if
+        there is none yet.
     :param source: the file that the image was made from. Only an import's result has this field;
         the store does not persist it.
     """

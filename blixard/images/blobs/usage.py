@@ -60,7 +60,9 @@ class StoreSpace:
         return used, self._ledger.available_bytes(free_bytes=free, used_bytes=used)
 
     async def _measure(self, count_usage: bool) -> tuple[int, int]:
-        """Return the free bytes and the bytes used by images. The latter is 0 unless `count_usage`.
+        """Return the free bytes and the bytes used by images.
+
+        The used bytes are reported as 0 if `count_usage` is false.
 
         Active transfers count as used. Abandoned transfers count as free, because `reserve` deletes
         them when their space is needed.

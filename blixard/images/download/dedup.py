@@ -16,10 +16,11 @@ from blixard.images.download.incoming import IncomingImage
 from blixard.images.formats.manifest import HashKind, Manifest, chunk_digest
 
 SAMPLES = 32
-"""The sample size for a stored image whose manifest uses another hash algorithm.
+"""The sample size for testing whether a stored image shares chunks with the incoming image.
 
-The sample shows whether the stored image shares any chunks with the incoming image. It consists of
-this many chunks from the start of the image, plus the same number spread across the image.
+A sample is needed if the two images' manifests (lists of chunk digests) use different hash
+algorithms, because the digests then cannot be compared. The sample consists of this many chunks
+from the start of the image, plus the same number spread across the image.
 """
 
 
@@ -35,8 +36,8 @@ def reuse_local_chunks(
     :param root: the directory of the image store.
     :param progress: called for each chunk that is read or copied; may raise to stop the copying.
     :return: the SHA-256 hashes of the images that share chunks, sorted by the number of shared
-        chunks in descending order. These images are likely bases for delta patches of the remaining
-        chunks.
+        chunks in descending order. These images are probably similar, so the remaining chunks may
+        be sent as deltas against them.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
     """
     layout, shared_counts = Layout(root), Counter[str]()

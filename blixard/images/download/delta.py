@@ -1,9 +1,9 @@
 """Encodes chunks as deltas for a receiver that has an older version of the image. No I/O.
 
-A patch is a Zstandard frame (RFC 8878) whose dictionary is the reference: a concatenation of
-chunks of the older version, which both sides have. Similar chunks are found by comparing short
-samples of their content. The samples do not depend on their position in the image, so files that
-were moved and programs that were rebuilt still match.
+A patch is a Zstandard frame (RFC 8878) whose dictionary is the reference: a concatenation of chunks
+of the older version, which both sides have. Similar chunks are found by comparing short samples of
+their content. Samples are selected by their content and not by their position in the image, so
+files that were moved and programs that were rebuilt still match.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ def open_delta_source(manifest: Manifest, fd: int) -> DeltaSource:
 
 
 class Slice(NamedTuple):
-    """A range of a file's bytes, with the cluster content that they were compressed from.
+    """A range of a file's bytes and, if they are compressed, the content of their cluster.
 
     :param data: the bytes in the file.
     :param content: the decompressed cluster, or None if `data` is not treated as compressed. When

@@ -137,7 +137,10 @@ class IncomingImage:
         return True
 
     def save_manifest(self) -> None:
-        """Store the manifest, so that a later transfer can serve reads if no peer is reachable."""
+        """Store the manifest for a later transfer of the same image.
+
+        That transfer can then serve a guest's reads even if no peer is reachable.
+        """
         with suppress(OSError):  # a later transfer then gets the manifest from a node
             incoming_files.save_manifest(self._layout, self.manifest)
 
@@ -165,7 +168,9 @@ class IncomingImage:
         with storage_errors(self._layout.root, "store an image"):
             if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
                 raise self._hash_mismatch_error()
-            fcntl.flock(self._fd, fcntl.LOCK_SH)  # so that `ImageStore.hold` does not block
+            # Downgrade the exclusive lock, which would block users of the image in
+            # `ImageStore.hold`.
+            fcntl.flock(self._fd, fcntl.LOCK_SH)
             image = publish(
                 self._layout, self._path, self._fd, describe(self._fd, manifest.sha256), manifest
             )
@@ -195,8 +200,8 @@ class IncomingImage:
             self._close_file()
 
     def _close_file(self) -> None:
-        # Unlock explicitly. Readers keep duplicates of the descriptor, which share its lock and
-        # would otherwise keep the next transfer from opening the file.
+        # Unlock explicitly. Readers keep duplicates of the descriptor, and duplicates share a
+        # flock. Closing only this descriptor would leave the file locked against the next transfer.
         fcntl.flock(self._fd, fcntl.LOCK_UN)
         os.close(self._fd)
 

@@ -115,8 +115,8 @@ def recognise(header: bytes, *, declared_raw: bool = False) -> SourceFormat:
 
     :param header: the first `HEADER_BYTES` of the file, or all of a shorter file.
     :param declared_raw: whether the user declared the file to be a raw disk. If so, archives and
-        other non-disk content count as raw too, because programs attach such files as disks to pass
-        data to guests.
+        other non-disk content count as raw too, because some tools attach such files as disks to
+        pass data to guests.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the content is known not to be a
         usable disk.
     """

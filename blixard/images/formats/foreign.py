@@ -80,7 +80,8 @@ def _check_vmdk(header: bytes, read: ReadFunction, size: int) -> None:
     if offset > size:
         raise truncated_error(SourceFormat.VMDK)
     descriptor = read(offset, min(length, _DESCRIPTOR_BYTES_MAX)) if offset else b""
-    # Without a capacity, QEMU opens whatever files the descriptor names.
+    # The descriptor is the VMDK's embedded text metadata. If the header's capacity is 0, QEMU opens
+    # whatever files that text names.
     is_single_file = re.search(
         rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor
     )
@@ -88,7 +89,7 @@ def _check_vmdk(header: bytes, read: ReadFunction, size: int) -> None:
         raise invalid(
             "source", f"the VMDK is only one of the files of a split disk; {FLATTEN_HINT}"
         )
-    # A stream written by VMware ends with its tables, followed by an end marker of zeros.
+    # A streamOptimized VMDK from VMware ends with its tables, followed by an end marker of zeros.
     if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
         raise truncated_error(SourceFormat.VMDK)
     if re.search(rb"parentFileNameHint|parentCID\s*=\s*(?!\s|(?i:f{8}))", descriptor):

@@ -5,7 +5,7 @@ shorter. The digest of the manifest itself is stored in the image's record in th
 node can therefore also verify a manifest that comes from an untrusted peer.
 
 There are two kinds of manifest, named after the hash algorithm of their chunks. A manifest's own
-digest uses the same algorithm and identifies the kind.
+digest uses the same algorithm, and the digest's prefix shows which kind it is.
 """
 
 from __future__ import annotations
@@ -101,7 +101,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
     :param sha256: the hash of the complete content, as 64 lowercase hex digits.
     :param digests: the concatenated digests of all chunks, `DIGEST_BYTES` each. All-zero chunks
         have ordinary digests.
-    :param kind: omitted from the encoding for SHA-256, because those manifests predate the field.
+    :param kind: omitted from the encoding for SHA-256, because SHA-256 manifests existed before
+        this field was added.
     """
 
     sha256: str

@@ -44,7 +44,7 @@ def validate_header(header: bytes) -> Qcow2Header:
 
     :param header: at least the first 105 bytes, or the whole file when it is shorter.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, when the image has a backing file, an
-        external data file, encryption, unknown features, a dirty or corrupt mark, or a value
+        external data file, encryption, unknown features, the dirty or corrupt bit set, or a value
         outside the specification or outside QEMU's limits.
     """
     if len(header) < V2_HEADER_BYTES:

@@ -27,7 +27,8 @@ class ImportOptions:
     :param resume_key: the key under which an interrupted import is saved for resuming, or ''.
     :param saved_prefix: the first part of the source, as saved under `resume_key`, from which this
         import resumes.
-    :param etag: the server's version identifier for the source, saved with the prefix.
+    :param etag: the server's version identifier for the source, which is saved with the data of an
+        interrupted import.
     """
 
     progress: StepProgress = lambda step, done, total: None

@@ -1,11 +1,14 @@
 """Manages the temporary file of an import, which is deleted unless it is added to the store.
 
-A partial file in use has a shared flock(2), which the kernel releases when the process dies. So a
-file can be locked exclusively only if its import was killed. This test for leftover files works
-even while another process imports into the same directory.
+A partial file in use has a shared flock(2), which the kernel releases when the process dies. If a
+partial file can be locked exclusively, its import must therefore have been killed. This test for
+leftover files works even while another process imports into the same directory.
 
 An import still holds its lock for a moment after adding the file to the store (publishing it). The
 import uses a shared lock so that it does not block `ImageStore.hold` on the new image.
+
+The prefix is the first part of the file, which an interrupted import saves so that a later import
+can resume.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ _SUFFIX = ".partial"
 class PartialFile:
     """An unpublished image file and its `ImageWriter`. Blocking; methods raise OSError.
 
-    :param kind: the hash algorithm of the manifest.
+    :param kind: the hash algorithm of the manifest (the list of the image's chunk digests).
     :param resume_state: the location for resume data, or None if the import is not resumable.
     :param saved_prefix: the data that an interrupted import saved, to resume from. If None, any
         saved prefix is deleted.

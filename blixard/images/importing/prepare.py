@@ -1,4 +1,4 @@
-"""Turns a compressed, archived or foreign disk file into a stored image.
+"""Turns a compressed or archived disk, or another hypervisor's disk, into a stored image.
 
 Each step (unpack, convert) runs a sandboxed program that writes one new file, after which the
 step's input file is deleted. An import therefore needs space for at most the image and one copy.
@@ -97,7 +97,9 @@ class Preparer:
         :param release_source: awaited when the source is no longer needed, before the image is
             stored. The callback may delete the source, or raise to reject it.
         :returns: the image, and a description of the source's formats, such as "qcow2 in xz".
-        :raises BlixardError: INVALID_ARGUMENT, field ``source`` or ``format``; as `Upload.commit`.
+        :raises BlixardError: INVALID_ARGUMENT if the source cannot be unpacked or converted (field
+            ``source``) or the disk does not have the declared format (field ``format``). The errors
+            of `Upload.commit` are raised too.
         """
         size = os.fstat(fd).st_size
         limits = _sandbox_limits(size)
@@ -147,7 +149,7 @@ async def unpack_to_tar(
 ) -> None:
     """Write a compressed tar archive or a zip archive into an empty file as a plain tar archive.
 
-    :param on_poll: awaited periodically during the work; raises to stop the work.
+    :param on_poll: awaited periodically during the work; may raise an exception to stop the work.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``.
     :raises OSError: if a file cannot be read or written.
     """

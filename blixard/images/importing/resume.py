@@ -1,9 +1,10 @@
 """Keeps the data of an interrupted import so that it can be resumed. Blocking; raises OSError.
 
-The import's temporary file gets a hard link in the image store's `arriving/` directory, which
-outlives the original name. That link expires or is evicted like an incomplete transfer from other
-nodes; see `blixard.images.blobs.incoming_files`. The part of the file that has been flushed to disk
-is called the prefix. A metadata file next to the link records the length and hash of the prefix.
+The import's temporary file is hard-linked into the image store's `arriving/` directory, so the data
+remains after the temporary file is unlinked. That link expires or is evicted like an incomplete
+transfer from other nodes; see `blixard.images.blobs.incoming_files`. The part of the file that has
+been flushed to disk is called the prefix. A metadata file next to the link records the length and
+hash of the prefix.
 """
 
 from __future__ import annotations

@@ -98,7 +98,7 @@ def _open_path(root_fd: int, relative: PurePosixPath) -> int:
         return open_path_with_openat2(root_fd, relative)
     except OSError as error:
         # EPERM also means that openat2 is unavailable. Seccomp profiles that predate openat2 return
-        # this error, and openat2 itself never returns it with O_PATH.
+        # this error, whereas a working openat2 never fails with EPERM when given O_PATH.
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
         return open_path_by_walking(root_fd, relative)

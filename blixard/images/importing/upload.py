@@ -88,9 +88,10 @@ class Upload:
     async def write(self, data: bytes) -> None:
         """Append the next bytes. A write that fails or is cancelled ends the upload.
 
-        :raises BlixardError: INVALID_ARGUMENT, with field ``size`` for more bytes than announced,
-            or ``format`` or ``source`` as soon as the header shows that `commit` would fail;
-            RESOURCE_EXHAUSTED if the store is full; FAILED_PRECONDITION if the upload has ended.
+        :raises BlixardError: INVALID_ARGUMENT if there are more bytes than announced (field
+            ``size``), or as soon as the header shows that `commit` would fail (field ``format`` or
+            ``source``); RESOURCE_EXHAUSTED if the store is full; FAILED_PRECONDITION if the upload
+            has ended.
         """
         self._check_open()
         try:

@@ -1,9 +1,9 @@
 """Writes a byte stream to a sparse file and computes its SHA-256 and manifest, in bounded memory.
 
-The caller's thread writes the non-zero blocks, a second thread hashes the file, and a third thread
-hashes the chunks. All three threads release the GIL during system calls and hashing. Meanwhile, the
-kernel flushes the data to disk. An import therefore takes about as long as its slowest part, the
-SHA-256.
+The manifest lists the digests of the file's chunks. The caller's thread writes the non-zero blocks,
+a second thread hashes the file, and a third thread hashes the chunks. All three threads release the
+GIL during system calls and hashing. Meanwhile, the kernel flushes the data to disk. An import
+therefore takes about as long as its slowest part, the SHA-256.
 
 ``copy_file_range`` would not help: hashing needs every byte in memory anyway, and writing from
 memory is cheap by comparison. A reflink has a further drawback: the stored image would inherit the
@@ -104,7 +104,8 @@ class ImageWriter:
         if hole_bytes:
             if self._filled:
                 self._flush()
-            # Wait for the hashing threads, or `size` would run far ahead of them in a large hole.
+            # A large hole takes no time to write, but must still be hashed. Wait for the hashing
+            # threads, so that `size` does not get far ahead of the hashed data.
             while self._holes and self._holes[0][0] < self._written - _HOLES_AHEAD_BYTES:
                 _wait(self._holes.popleft()[1])
             hashing = self._submit_hash_jobs(

@@ -1,7 +1,8 @@
 """Controls the mover from the daemon: tracks fetch orders and arranges connections to peers.
 
 The mover is the helper process of blixardd that transfers images between nodes. It reaches a peer
-over a data channel (a direct TLS connection), or else over a socket that the two daemons forward.
+over a data channel (a direct TLS connection). If that is impossible, the daemons of the two nodes
+forward the data. A fetch order is a request to fetch one image.
 """
 
 from __future__ import annotations
@@ -195,7 +196,10 @@ class MoverClient:
                 self._spawn(self._submit(order))
 
     async def _connect_to_peer(self, process: MoverProcess, request: m.Dial) -> None:
-        """Answer a `Dial` with a data channel offer, or with a socket forwarded by the daemons."""
+        """Answer the mover's request for a connection to a peer.
+
+        The answer is a data channel if possible, or else a socket whose data the daemons forward.
+        """
         call, peer, sha256 = request.call, request.peer, request.sha256
         try:
             with suppress(ConnectionError):  # the mover has ended

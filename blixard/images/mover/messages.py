@@ -48,7 +48,7 @@ class Cancel(Message, frozen=True):
 
 
 class Issue(Message, frozen=True):
-    """Issue the ticket that lets a peer open a data channel for an image; answered by `Issued`."""
+    """Issue a one-time ticket with which a peer can open a data channel; answered by `Issued`."""
 
     call: int
     peer: Peer
@@ -118,7 +118,10 @@ class Lane(Message, frozen=True):
 
 
 class Reversed(Message, frozen=True):
-    """An answer to `Dial`: the peer has opened a data channel with `reverse_subject(call)`."""
+    """An answer to `Dial`: the peer has opened a data channel to this node.
+
+    The channel is identified by `reverse_subject(call)`.
+    """
 
     call: int
 
@@ -140,7 +143,8 @@ class NoAnswer(Message, frozen=True):
 class Dial(Message, frozen=True):
     """Asks the daemon for a connection to a peer, to fetch an image.
 
-    A non-empty `no_way` is the reason why a direct data channel failed, and requests forwarding.
+    If a direct data channel has failed, `no_way` holds the reason. The daemon then forwards the
+    data instead of offering another data channel.
     """
 
     call: int

@@ -1,4 +1,4 @@
-"""Tracks one image transfer in the daemon and notifies the callers that follow it."""
+"""Tracks one image transfer in the daemon and notifies the callers that watch its progress."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ _FINAL_PHASES = {None: TransferPhase.DONE, Code.CONFLICT: TransferPhase.CANCELLE
 
 
 class TrackedFetch:
-    """The state of one fetch order. `result` is set when the transfer has finished or failed.
+    """The state of one image fetch. `result` is set when the transfer has finished or failed.
 
-    `mover` is the image transfer process that last received the order. `is_cancelled` means that
-    the transfer is being stopped for good. `is_interrupted` means that it is being stopped to
-    restart with an updated `order`. `crashes` counts the consecutive mover exits without any
-    progress.
+    `mover` is the image transfer process that last received the request (`order`). `is_cancelled`
+    means that the transfer is being stopped for good. `is_interrupted` means that it is being
+    stopped to restart with an updated `order`. `crashes` counts the consecutive mover exits without
+    any progress.
 
     :param now_ms: Unix time in milliseconds.
     """
@@ -46,7 +46,7 @@ class TrackedFetch:
         self._updates = Watermark()
 
     def record_progress(self, transfer: Transfer) -> None:
-        """Record new progress and notify the followers."""
+        """Record new progress and notify the callers of `follow`."""
         if self.is_interrupted and transfer.phase is TransferPhase.CANCELLED:
             return  # the transfer restarts immediately
         if transfer.done_bytes > self.transfer.done_bytes:

@@ -45,7 +45,7 @@ class ImageTransport(Protocol):
         ...
 
     async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """Return a socket that both daemons forward to a node's image transfer process.
+        """Return a socket that leads to a node's image transfer process through the two daemons.
 
         The caller closes the socket.
 

@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError, Code
 
 
 class StreamServers:
-    """Executes the daemon's stream commands. Used only by the mover's main thread.
+    """Executes the daemon's commands for NBD exports. Used only by the mover's main thread.
 
     :param send: sends an answer to the daemon, from any thread.
     """

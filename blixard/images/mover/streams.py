@@ -36,7 +36,7 @@ class MoverStream:
         await self._ensure_served()
 
     async def check(self, seconds: float) -> None:
-        """Wait until the image's header and the ranges of all failed reads have arrived."""
+        """Wait until the image's header and all data that the guest failed to read have arrived."""
         checked = await self._supervisor.request(
             await self._ensure_served(),
             lambda call: m.CheckStream(call=call, stream=self._id, seconds=seconds),

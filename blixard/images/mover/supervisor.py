@@ -1,4 +1,8 @@
-"""Supervises the mover (the image transfer process) and passes peers' image requests to it."""
+"""Supervises the mover (the image transfer process) and passes peers' image requests to it.
+
+A data channel is a direct TLS connection between two nodes for bulk data. A ticket is a one-time
+credential for opening a data channel.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Runs the main loop of the mover, the helper process that transfers images between nodes.
 
-Each transfer and each link (a connection to a peer) has its own thread.
+Each transfer and each link (a connection to a peer) has its own thread. A data channel is a direct
+TLS connection between two nodes for bulk data.
 """
 
 from __future__ import annotations

@@ -18,9 +18,9 @@ Network = IPv4Network | IPv6Network
 # IPv4-compatible, local NAT64 or unassigned.
 _GLOBAL_UNICAST = IPv6Network("2000::/3")
 _NAT64 = IPv6Network("64:ff9b::/96")  # RFC 6052, 2.1: the IPv4 address is the last 32 bits
-# These blocks do not count as public. One holds the deprecated 6to4 relays (RFC 7526). The others
-# are special-purpose blocks (RFC 6890) whose classification differs between Python versions. The
-# blocks contain a few global addresses, but none of those is a file server.
+# These blocks do not count as public. One block holds the deprecated 6to4 relays (RFC 7526). The
+# others are special-purpose blocks (RFC 6890) whose classification differs between Python versions.
+# The blocks contain a few global addresses, but none of those is a file server.
 _SPECIAL_NETWORKS: tuple[Network, ...] = (
     IPv4Network("192.0.0.0/24"),
     IPv4Network("192.88.99.0/24"),

@@ -94,15 +94,18 @@ class Downloader:
         options: ImportOptions | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> StoredImage:
-        """Import the file at a URL. On failure, the data is deleted unless `options` keeps it.
+        """Import the file at a URL.
+
+        On failure, the received data is deleted unless `options` makes the download resumable.
 
         :param expected_sha256: the content's hash, or ``""`` to accept any content.
         :param options: if given, the source may be unpacked or converted. A download that was saved
             under `options.resume_key` is resumed.
         :param headers: sent only to the URL's own origin, never to other origins after a redirect.
-        :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. With field ``url``:
-            INVALID_ARGUMENT; PERMISSION_DENIED for a forbidden address; NOT_FOUND;
-            FAILED_PRECONDITION if the server does not deliver the complete file; DEADLINE_EXCEEDED.
+        :raises BlixardError: the errors of `ImageStore.begin` and `Upload.commit`, and these errors
+            with field ``url``: INVALID_ARGUMENT for an invalid URL; PERMISSION_DENIED for a
+            forbidden address; NOT_FOUND; FAILED_PRECONDITION if the server does not deliver the
+            complete file; DEADLINE_EXCEEDED.
         """
         start = parse_url(url)
         async with self._slots:

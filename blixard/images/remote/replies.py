@@ -143,7 +143,7 @@ def _partial_response(headers: Mapping[str, str], position: Position) -> Body | 
 
 def _content_length(headers: Mapping[str, str]) -> int | None:
     text = headers.get("Content-Length")
-    if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: it overrides the length
+    if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: overrides Content-Length
         return None
     if not _LENGTH.fullmatch(text):
         raise download_error("the server sent a Content-Length that is not a number")

@@ -1,7 +1,7 @@
 """Implements the subset of SFTP needed to read a file: packets and pipelined reads. No I/O.
 
 Source: draft-ietf-secsh-filexfer-02 (version 3, as used by OpenSSH). paramiko's own SFTP client is
-not used, because it accepts packets of any length and loses short reads when pipelining.
+not used, because it accepts packets of any length and mishandles short reads when pipelining.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Packet:
 
     @property
     def string(self) -> bytes:
-        """The string that a HANDLE or DATA holds."""
+        """The string in a HANDLE or DATA reply."""
         (length,) = _unpack(">I", self.payload)
         if len(self.payload) < 4 + length:
             raise ProtocolError("a reply is shorter than its declared length")

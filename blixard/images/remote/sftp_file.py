@@ -87,7 +87,7 @@ class SftpFile:
         return b"".join(collected)
 
     def _exchange(self) -> None:
-        """Send all the requests that the window allows, and receive one reply."""
+        """Send read requests up to the limit for outstanding reads, and receive one reply."""
         for id_, offset, length in self._read_ahead.next_requests():
             # Ignore a failed send. The server may have disconnected, but its earlier replies may
             # still be waiting to be read.

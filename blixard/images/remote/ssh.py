@@ -63,7 +63,10 @@ class SftpClient:
     async def read(
         self, url: URL, position: Position
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
-        """Yield a file's bytes from `position`, with a `Body` or `Retry`. Disconnects on exit.
+        """Open a file for reading from `position`, and disconnect on exit.
+
+        Yields an iterator over the bytes, together with a `Body` that says where the bytes begin or
+        a `Retry` if the download must start again.
 
         :raises DownloadInterruptedError: also during iteration, if the connection breaks or times
             out, or if the file changes while it is read.
@@ -133,7 +136,7 @@ def _plan_resume(file: SftpFile, position: Position) -> Body | Retry:
     """Decide whether to resume at `position` or to start from the beginning."""
     if position.offset and not position.verified:
         # No expected hash is known, so start from the beginning. The mtime cannot prove that the
-        # file is unchanged, because its resolution is one second.
+        # file is unchanged, because the mtime's resolution is one second.
         position = Position()
     size = file.attributes.size
     if size is None and not position.verified:

@@ -19,9 +19,10 @@ from blixard.images.formats.detect import SECTOR_BYTES
 from blixard.model.errors import BlixardError
 
 CONNECTIONS_MAX = 4
-"""QEMU uses one connection, but the limit is higher.
+"""The maximum number of simultaneous connections.
 
-When a guest restarts, its old connection may still be closing.
+QEMU needs only one connection. However, when a guest restarts, the old connection may still be
+closing.
 """
 WAITING_READS_MAX = 16
 """The number of reads per connection that may wait for data. QEMU sends no more than this."""

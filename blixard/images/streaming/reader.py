@@ -69,7 +69,7 @@ class StreamReader:
             raise
 
     def check(self, seconds: float) -> None:
-        """Wait until the header and the ranges of all failed reads have arrived.
+        """Wait until the header and all data that the guest failed to read have arrived.
 
         A guest that starts or resumes after this call does not fail on the same reads again.
 
@@ -141,8 +141,10 @@ class StreamReader:
         """Return whether the transfer's chunks may be served before the complete file is hashed.
 
         Chunks are verified only against the manifest (the list of chunk hashes), so the manifest
-        must be trustworthy. Any node can create another image record with the same SHA-256 and a
-        forged manifest, and a transfer may use the manifest of that record.
+        must be trustworthy. The transfer's manifest could be forged: any node can register a second
+        image in the cluster state with the same SHA-256 and a different manifest. A manifest is
+        therefore trusted only if two nodes have confirmed it, or if the daemon has named it in
+        `trusted_manifest`.
         """
         digest = fetch.manifest_digest
         return bool(digest) and (fetch.is_confirmed or digest == self._order.trusted_manifest)

@@ -14,7 +14,9 @@ On some links the burst is larger than `SAMPLE_BYTES_MIN`, but it is rarely twic
 """
 
 SLOW_START_ROUND_TRIPS = 6
-"""The round trips that TCP slow start (RFC 5681) needs to grow from 14 kB to a piece's size.
+"""The round trips that TCP slow start (RFC 5681) is assumed to take.
+
+In that time, the window grows from 14 kB to the size of a piece, the unit of an image transfer.
 
 That time depends on latency and not on bandwidth, so the estimate excludes it.
 """
@@ -23,8 +25,8 @@ That time depends on latency and not on bandwidth, so the estimate excludes it.
 class BandwidthEstimator:
     """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
-    The estimate never rises. Once a link is known to be slow, it carries delta patches instead of
-    plain data. The patches are too small for a reliable measurement.
+    The estimate never rises, because a link that is known to be slow cannot be measured reliably
+    again. Such a link carries only small delta patches instead of plain data.
     """
 
     def __init__(self) -> None:

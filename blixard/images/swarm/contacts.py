@@ -12,7 +12,7 @@ from blixard.images.swarm.regions import SUPPLIER_SECONDS, importers
 
 HOLDER_LINKS_MAX = 4
 OTHER_LINKS_MAX = 12
-"""The maximum number of simultaneous links to nodes that are also fetching the image."""
+"""The maximum number of simultaneous connections to nodes that are also fetching the image."""
 DISTANT_HOLDER_LINKS_MAX = 2
 DISTANT_OTHER_LINKS_MAX = 4
 KNOWN_NODES_MAX = 10_000
@@ -20,7 +20,7 @@ PROBLEMS_MAX = 10
 FIRST_PAUSE_SECONDS = 0.25
 LONGEST_PAUSE_SECONDS = 30.0
 STREAMING_PAUSE_SECONDS = 2.0
-"""The longest pause between two attempts while a guest depends on the transfer."""
+"""The longest pause between two attempts while a guest is reading the incomplete image."""
 
 
 class Contact:
@@ -36,7 +36,7 @@ class Contact:
 
 
 class _Group:
-    """Nodes that share a limit on the number of simultaneous links."""
+    """Nodes that share a limit on the number of simultaneous connections."""
 
     __slots__ = ("links", "links_max", "queue")
 
@@ -52,8 +52,9 @@ class Contacts:
     :param holders: the nodes that have the complete image.
     :param others: the nodes that are also fetching the image, most preferred first.
     :param distant: the nodes in other regions.
-    :param distant_from: the time before which those nodes are not dialled. The delay leaves the
-        limited capacity of the distant nodes to the nodes that need it first.
+    :param distant_from: the time before which those nodes are not dialled. Distant nodes accept a
+        limited number of connections. The delay leaves those connections to the nodes that are
+        chosen to fetch the image into this region.
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class Contacts:
         self._distant = distant
         self._distant_from = distant_from
         # The key is (has the complete image, is in another region). Distant nodes have their own
-        # limits, so that they never take the place of a nearby node that answers late.
+        # limits, so that they cannot use up all connections before a slow nearby node has answered.
         self._groups = {
             (True, False): _Group(HOLDER_LINKS_MAX),
             (False, False): _Group(OTHER_LINKS_MAX),
@@ -89,9 +90,10 @@ class Contacts:
         importing = importers(node, order) if distant else [node]
 
         def rank(peer: str) -> tuple[bool, bytes]:
-            # Prefer the nodes of this region that fetch from other regions, because they must tell
-            # each other which pieces they have requested. Each node ranks the distant nodes
-            # differently, which spreads the connections over the nodes of the other region.
+            # Some nodes of this region are chosen to fetch from other regions. Prefer those nodes,
+            # because they need connections to each other to avoid requesting the same data twice.
+            # Each node ranks the distant nodes differently, which spreads the connections over the
+            # nodes of the other region.
             spread = blake2s(f"{node}/{peer}".encode()).digest() if peer in distant else b""
             return peer not in importing, spread
 

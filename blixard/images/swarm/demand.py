@@ -7,14 +7,15 @@ planner requests chunks instead, in this order:
 
 1. Chunks that a read is waiting for.
 2. Chunks that follow a read (read-ahead).
-3. The chunks of the image's boot trace (the chunks that an earlier boot has read), which
-   `blixard.images.swarm.trace_sharing` divides among the nodes that boot at the same time.
+3. The chunks of the image's boot trace, which lists the chunks that an earlier boot has read.
+   `blixard.images.swarm.trace_sharing` divides these chunks among the nodes that boot at the same
+   time.
 
-All of these requests are sent as urgent, because a neighbour (a peer that this node fetches from)
-delays every other request for a while after an urgent request. The fill pauses meanwhile, because
-an urgent chunk cannot overtake data that is already in a socket. While a guest follows the boot
-trace, the fill is throttled, because compressing and verifying the fill's data would take CPU time
-from the boot.
+A neighbour is a peer that this node fetches from. After an urgent request, a neighbour delays all
+non-urgent requests for a while. All three kinds of request are therefore marked as urgent. The fill
+pauses while a guest needs missing chunks, because an urgent chunk cannot overtake fill data that is
+already in a socket buffer. While a guest is still reading the chunks of the boot trace, the fill is
+throttled, because compressing and verifying the fill's data would take CPU time from the boot.
 """
 
 from __future__ import annotations
@@ -222,8 +223,8 @@ class DemandPlanner:
     ) -> str | None:
         """Return the best neighbour that has a chunk and has not been asked for it, or None."""
         piece = chunk // self._layout.chunks_per_piece
-        # A super-seeding neighbour has the complete image. It announces few pieces, but serves any
-        # piece on request.
+        # A neighbour with the complete image may announce only a few of its pieces
+        # ("super-seeding"), but still serves any piece on request.
         candidates = [
             node
             for node, neighbour in neighbours.items()

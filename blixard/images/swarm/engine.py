@@ -123,7 +123,7 @@ class Swarm:
 
     def _serve(self, link: Link, sha256: str, begin: m.Begin) -> None:
         # If the reader asks for the manifest, do not wait for this node's own fetch to obtain it.
-        # Two nodes that start fetching at the same time would wait for each other.
+        # Otherwise two nodes that start fetching at the same time would wait for each other.
         wait_seconds = 0.0 if begin.manifest else MANIFEST_WAIT_SECONDS
         kinds = begin.kinds if begin.manifest else tuple(HashKind)
         shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self.acquire_stored(
@@ -156,10 +156,12 @@ class Swarm:
         return shared if shared is not None and shared.acquire() else None
 
     def _manifest(self, shared: SharedImage, kinds: Sequence[HashKind]) -> Manifest:
-        """Return an image's manifest of one of `kinds`. All kinds use the same chunks and pieces.
+        """Return a manifest of the image that uses one of the hash algorithms in `kinds`.
 
-        :raises BlixardError: if the stored image is absent or damaged. An image counts as absent
-            while it is still being fetched with another kind of manifest.
+        The division of the image into chunks is the same for all algorithms.
+
+        :raises BlixardError: if the stored image is absent or damaged. The error is also raised if
+            the image is still being fetched with a manifest whose algorithm is not in `kinds`.
         """
         if shared.manifest.kind in kinds:
             return shared.manifest

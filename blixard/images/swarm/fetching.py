@@ -2,6 +2,8 @@
 
 The image is transferred in pieces (runs of chunks). A neighbour is a peer that this node fetches
 from, a reader is a peer that this node serves, and a holder is a node that has the complete image.
+A link is a connection to a peer. The manifest lists the digests of the image's chunks, and must be
+received before any piece.
 """
 
 from __future__ import annotations
@@ -200,7 +202,7 @@ class ImageFetch:
             )
 
     def _finish(self, state: _FetchState, report: Callable[[Transfer], None]) -> StoredImage | None:
-        """Publish the image; return None if chunks were corrupted on disk and must be refetched."""
+        """Store the image; return None if chunks were corrupted on disk and must be refetched."""
         self._report(report, TransferPhase.VERIFYING)
         try:
             image = state.intake.incoming.finish()
@@ -304,7 +306,7 @@ class ImageFetch:
             self._contacts.record_failure(node, problem, time.monotonic())
 
     def _handshake(self, node: str, link: Link) -> _FetchState:
-        """Send `Begin` and `PatchBases`, and receive the manifest if it is still needed."""
+        """Send the opening messages, and receive the manifest if it is still needed."""
         is_distant = node in self._distant
         holders = [peer for peer in self.order.holders if (peer in self._distant) == is_distant]
         if node not in holders:
@@ -457,7 +459,7 @@ class ImageFetch:
     ) -> None:
         """Request more pieces from a neighbour, or disconnect the neighbour if it has stalled.
 
-        :param retry_overdue: also request pieces that are overdue at other neighbours.
+        :param retry_overdue: also request pieces that other neighbours have not delivered in time.
         """
         with self._changed:
             planner, now = state.planner, time.monotonic()
@@ -478,8 +480,8 @@ class ImageFetch:
             )
             if pieces and self._on_demand is not None:
                 self._on_demand.planner.record_fill(now)
-            # Another thread may just have written a piece's last chunk. The neighbour would refuse
-            # a request for no chunks.
+            # Skip a piece if another thread has just written its last missing chunk. The neighbour
+            # would refuse a request with an empty chunk mask.
             masks = ((piece, state.intake.missing_chunks(piece)) for piece in pieces)
             requests = tuple((piece, chunks) for piece, chunks in masks if chunks)
         if is_stalled:
@@ -489,4 +491,6 @@ class ImageFetch:
         if pieces and node in self._distant:
             state.intake.shared.claim(pieces)
             if any(not planner.region.own_share >> piece & 1 for piece in pieces):
-                state.intake.shared.announce()  # other nodes may be about to choose these pieces
+                # Some of these pieces were assigned to other nodes of this region. Tell those nodes
+                # at once, before they request the same pieces.
+                state.intake.shared.announce()

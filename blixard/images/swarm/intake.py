@@ -1,4 +1,8 @@
-"""Verifies the image data received from peers, writes it, and offers it to other peers."""
+"""Verifies the image data received from peers, writes it, and offers it to other peers.
+
+An image's manifest lists the digests of the image's chunks. On a slow link, a peer sends patches,
+which are deltas against a similar image (the base) that both nodes have.
+"""
 
 from __future__ import annotations
 

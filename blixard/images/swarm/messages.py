@@ -46,8 +46,8 @@ class Begin(Message, tag=0, frozen=True):
     :param manifest: whether the manifest is requested. If not, `RequestPieces` follows directly.
     :param place: the serving node's index in the fetching side's list of holders. `places` is the
         length of that list. The index lets each holder start with different pieces.
-    :param kinds: the accepted kinds of manifest. Older versions, which support only SHA-256,
-        neither send nor read this field.
+    :param kinds: the accepted hash algorithms for the manifest. Older versions, which support only
+        SHA-256, neither send nor read this field.
     :param locality: where the fetching side is. Older versions ignore this field.
     """
 
@@ -74,7 +74,7 @@ class RequestPieces(Message, tag=2, frozen=True):
     """Requests pieces, and reports the pieces that the fetching side has received.
 
     :param pieces: pairs of a piece and a bit mask of its wanted chunks (lowest bit: first chunk).
-    :param urgent: a consumer is waiting for these bytes, so they are sent before all others.
+    :param urgent: a guest is waiting for these bytes, so they are sent before all others.
     :param got: the pieces that the fetching side has completed since its last report.
     """
 
@@ -104,8 +104,8 @@ class PieceData(Message, tag=4, frozen=True):
 class HavePieces(Message, tag=5, frozen=True):
     """Announces more pieces that can be requested.
 
-    :param partly: the sender is super-seeding: it announces only some of its pieces, and announces
-        more as the fetching side reports received pieces in `RequestPieces`.
+    :param partly: true if the sender has the complete image but announces only some of its pieces,
+        and announces more as the fetching side reports received pieces in `RequestPieces`.
     :param claimed: the pieces that the sender has requested from another region; see
         `blixard.images.swarm.regions`. Older versions ignore this field.
     :param chunks: the chunks that the sender has fetched for a guest, as in `RequestPieces`. They
@@ -123,8 +123,10 @@ class PatchBases(Message, tag=7, frozen=True):
 
     :param images: the SHA-256 hashes of images that the fetching side has, most similar first.
     :param sparing: whether to send patches even on a fast link.
-    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.zlib_fingerprint`),
-        or 0 if the fetching side must not be asked to recompress clusters.
+    :param packer: identifies the fetching side's zlib, so that the serving side can tell whether
+        both sides compress qcow2 clusters identically; see
+        `blixard.images.download.qcow2_clusters.zlib_fingerprint`. 0 means that the fetching side
+        must not be asked to recompress clusters.
     """
 
     images: tuple[str, ...]
@@ -139,8 +141,9 @@ class PatchPart(NamedTuple):
     :param references: the base image's parts that the patch refers to; see
         `blixard.images.download.delta_sources`.
     :param content_bytes: the length of the patch's output.
-    :param start: if the output must be recompressed (see `blixard.images.download.qcow2_clusters`),
-        the start of the wanted range within the compressed bytes.
+    :param start: used only if the patch yields a decompressed qcow2 cluster. The fetching side
+        compresses the cluster again (see `blixard.images.download.qcow2_clusters`), and takes the
+        range of the result that starts at this offset.
     :param stop: the end of that range, or 0 if the output is used as it is.
     """
 

@@ -11,7 +11,10 @@ from blixard.images.swarm.shared import SharedImage
 
 
 class NeighbourLink:
-    """The sending side of the link to a neighbour. Tracks which pieces have been reported.
+    """The sending side of the link to a neighbour.
+
+    If `wants_updates` is set, the neighbour is also told which pieces (runs of chunks) this node
+    has received.
 
     Thread-safe. Send errors are ignored, because the receiving thread detects a broken link too.
 

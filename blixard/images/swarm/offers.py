@@ -5,9 +5,9 @@ is the unit of transfer. Sets of pieces are integer bit masks.
 
 The algorithm is BitTorrent's super-seeding (BEP 16). The holder offers each piece to only one
 reader. That reader is expected to relay the piece, which means passing it on to other readers. A
-reader gets further offers as it relays its pieces. The holder's bandwidth is thus spent once per
-piece, and is divided according to how much each reader relays. A piece that is not relayed in time
-is offered to another reader. If readers still lack pieces after all have been offered, a new round
+reader gets further offers as it relays its pieces. The holder thus sends each piece only once, and
+readers that relay more get more of the holder's bandwidth. A piece that is not relayed in time is
+offered to another reader. If readers still lack pieces after all have been offered, a new round
 begins.
 """
 
@@ -17,7 +17,10 @@ from blixard.images.swarm.pieces import first_piece, piece_set
 
 AHEAD_SECONDS = 0.5
 WINDOW_PIECES_MIN = 4
-"""The minimum size of a reader's window, which limits the pieces offered but not yet received."""
+"""The initial limit on the pieces that a reader has been offered but has not received yet.
+
+The limit grows with the reader's rate.
+"""
 RATE_INTERVAL_SECONDS = 0.25
 INITIAL_ALLOWANCE = 8.0
 INITIAL_RELAY_SECONDS = 0.5
@@ -36,9 +39,9 @@ not make other readers wait for it.
 class ReaderState:
     """The super-seeding state of one fetching node.
 
-    `allowance` is the number of unrelayed pieces that the reader may have. It grows while the
-    reader relays in time and is halved otherwise. `has_relayed` is true once it has relayed any
-    piece.
+    `allowance` is the number of unrelayed pieces that the reader may have. The allowance grows
+    while the reader relays in time and is halved otherwise. `has_relayed` is true once the reader
+    has relayed any piece.
     """
 
     __slots__ = (
@@ -107,7 +110,7 @@ class SuperSeeder:
         self._offered = 0
         self._unrelayed: dict[str, dict[int, float]] = {}  # reader -> piece -> time of the offer
         self._late = 0  # pieces not relayed in time and not yet offered again
-        # The late pieces whose reader has relayed other pieces before.
+        # The late pieces that were offered to a reader that has relayed other pieces.
         self._late_at_relayers = 0
         self._round_at = 0.0  # the time of the last offer
         self._relay_seconds = INITIAL_RELAY_SECONDS
@@ -162,8 +165,9 @@ class SuperSeeder:
             self._start_new_round(node, now)
         offers: list[int] = []
         while len(offers) < free_slots and (candidates := missing & ~self._offered):
-            # If possible, skip a late piece whose reader has relayed other pieces before. That
-            # reader may still relay this piece too.
+            # A late piece was offered to a reader that did not relay it in time. If that reader has
+            # relayed other pieces, it may still relay this piece too, so offer the other candidates
+            # first.
             candidates = candidates & ~(self._late & self._late_at_relayers) or candidates
             piece = first_piece(candidates & reader.preferred_pieces or candidates)
             self._offered |= 1 << piece
@@ -185,7 +189,10 @@ class SuperSeeder:
         )
 
     def _start_new_round(self, node: str, now: float) -> None:
-        """Make pieces available again after every piece that `node` lacks has been offered."""
+        """Allow pieces to be offered a second time.
+
+        Called when every piece that `node` lacks has already been offered to some reader.
+        """
         for name, reader in self._readers.items():
             if name != node and reader.allowance < INITIAL_ALLOWANCE:
                 # Do not wait for a slow reader to relay its pieces.

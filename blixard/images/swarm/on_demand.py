@@ -1,4 +1,8 @@
-"""Lets guests read an incoming image, and sends the requests for the chunks that they need."""
+"""Lets guests read an incoming image, and sends the requests for the chunks that they need.
+
+The background transfer fetches the image in pieces (runs of chunks). A neighbour is a peer that
+this node fetches from. A boot trace lists the chunks that a guest reads while it boots, in order.
+"""
 
 from __future__ import annotations
 

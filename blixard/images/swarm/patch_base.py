@@ -46,7 +46,7 @@ class PatchBase:
         self._indexed.wait(INDEX_WAIT_SECONDS)
 
     def patch(self, content: bytes) -> tuple[tuple[int, ...], bytes]:
-        """Return the numbers of the referenced parts and the patch that yields `content`.
+        """Return the base image's parts that a patch for `content` refers to, and that patch.
 
         :raises OSError: on a disk error.
         """

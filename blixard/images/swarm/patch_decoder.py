@@ -1,6 +1,8 @@
 """Reconstructs an image's chunks from the delta patches that a peer sends over a slow link.
 
-A patch refers to a base image: a similar image that both nodes have stored.
+A patch refers to a base image: a similar image that both nodes have stored. For a compressed qcow2
+image, a patch yields a decompressed cluster, which this node must recompress to exactly the
+original bytes.
 """
 
 from __future__ import annotations
@@ -30,7 +32,10 @@ from blixard.images.swarm import messages as m
 from blixard.model.errors import BlixardError
 
 _PART_BYTES_MIN = 512
-"""The minimum average part size, so that a short message cannot cause hours of work."""
+"""Limits the patches in one message to about one per this many bytes of the image.
+
+Without this limit, a short message with very many patches could cause hours of work.
+"""
 
 
 class PatchDecoder:

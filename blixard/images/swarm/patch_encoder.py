@@ -1,6 +1,7 @@
 """Encodes pieces of an image as delta patches for a reader (a fetching peer) on a slow link.
 
-A patch refers to a base image: a similar image that both nodes have stored.
+A patch refers to a base image: a similar image that both nodes have stored. A piece is a run of
+chunks that is transferred together.
 """
 
 from __future__ import annotations

@@ -17,8 +17,8 @@ from blixard.images.formats.manifest import Manifest
 TARGET_PIECE_COUNT = 2048
 """The piece size grows if an image has more pieces than this.
 
-The target is not lower because a node can pass on only complete pieces. Larger pieces would delay
-the other nodes.
+A lower target would make the pieces larger. That would delay the other nodes, because a node can
+pass on a piece only once the piece is complete.
 """
 
 

@@ -5,7 +5,7 @@ that this node fetches from. A super-seeding neighbour has the complete image, b
 to only one node, which then passes the piece on.
 
 Each neighbour has as many outstanding requests as it can serve in `AHEAD_SECONDS`, so a faster
-neighbour gets more requests. The rarest pieces come first, because the fewest nodes can relay them.
+neighbour gets more requests. The rarest pieces come first, because they have the fewest sources.
 When no unrequested piece is left, overdue pieces are also requested from another neighbour, and the
 first answer is used. `blixard.images.swarm.regions` limits the requests to other regions.
 """
@@ -18,19 +18,19 @@ from blixard.images.swarm.regions import RegionPlan
 from blixard.images.swarm.token_bucket import TokenBucket
 
 AHEAD_SECONDS = 0.5
-"""The amount of work, in seconds, to keep outstanding at each neighbour."""
+"""Each neighbour is sent enough requests to keep it busy for this long."""
 WINDOW_PIECES_MAX = 64
 """The maximum number of outstanding requests per neighbour."""
 REFILL_FRACTION = 0.75
-"""A neighbour's request window is refilled when at most this fraction of it is outstanding."""
+"""More is requested when a neighbour's outstanding requests fall to this fraction of the limit."""
 OVERDUE_FACTOR = 3.0
 """A piece is overdue after this multiple of the usual latency."""
 OVERDUE_SECONDS_MIN = 0.5
 UNRESPONSIVE_SECONDS = 3.0
 """A neighbour with outstanding requests that sends nothing for this long is unresponsive.
 
-It may be frozen or disconnected. Its pieces may then be requested from others, and its request
-window shrinks to one piece. A slow neighbour gets more time; see `UNRESPONSIVE_PIECES`.
+The neighbour may be frozen or disconnected. Its pieces may then be requested from others, and it
+gets only one request at a time. A slow neighbour gets more time; see `UNRESPONSIVE_PIECES`.
 """
 UNRESPONSIVE_PIECES = 4.0
 """A slow neighbour's timeout is the time that it needs to deliver this many pieces."""
@@ -39,10 +39,10 @@ FIRST_PIECE_SECONDS = 5.0
 INITIAL_LATENCY_SECONDS = 1.0
 """The initial estimate of the latency from requesting a piece to receiving it."""
 DISTANT_AHEAD_SECONDS = 2.0
-"""The amount of work, in seconds, to keep outstanding at all distant neighbours together.
+"""Like `AHEAD_SECONDS`, but for all neighbours in other regions (distant neighbours) together.
 
-Those neighbours share one link. If that link is very slow, many simultaneous requests would divide
-it until every neighbour seems stalled.
+Those neighbours share one network link. On a very slow link, many simultaneous requests would each
+get so little bandwidth that every neighbour would seem stalled.
 """
 SPREAD_PIECES = 256
 """Each node picks at random within a window of this many pieces.
@@ -95,7 +95,8 @@ class RequestPlanner:
     :param rate_limit: the rate limit over all neighbours.
     :param region: decides which pieces may be fetched from other regions.
     :param probe_first: request only one piece from a neighbour at first. The neighbour measures the
-        link with that piece before it decides whether to send the others as patches.
+        link with that piece before it decides whether to send the other pieces as patches (deltas
+        against a similar image).
     """
 
     def __init__(
@@ -257,7 +258,7 @@ class RequestPlanner:
         return window - sum(len(neighbour.requested_at) for neighbour in distant)
 
     def _allowed_from_distant(self, neighbour: NeighbourState, wanted: int, now: float) -> int:
-        """Return the pieces of `wanted` that this node's region neither has nor is fetching."""
+        """Return `wanted` without the pieces that nodes in this region have or are fetching."""
         sources = self._responsive(is_distant=True)
         if self.region.prefers_holders and (holders := [s for s in sources if s.is_holder]):
             if not neighbour.is_holder:
@@ -280,9 +281,10 @@ class RequestPlanner:
             return self._choose(unrequested, free_slots, SPREAD_PIECES)
         if own := unrequested & self.region.own_share:
             return self._choose(own, free_slots, SPREAD_PIECES)
-        # Several nodes may take over another node's share at once. Choosing from the entire image
-        # makes it unlikely that two of them choose the same piece before they learn of each other's
-        # requests.
+        # This neighbour has no more pieces that are assigned to this node, so take pieces that are
+        # assigned to other nodes of the region. Several nodes may do that at once. Choosing from
+        # the entire image makes it unlikely that two nodes choose the same piece before they learn
+        # of each other's requests.
         return self._choose(unrequested, free_slots, unrequested.bit_length())
 
     def _choose(self, unrequested: int, free_slots: int, spread: int) -> list[int]:

@@ -8,7 +8,7 @@ from blixard.model.transfer import Priority
 
 _RANKS = {priority: rank for rank, priority in enumerate(Priority, 1)}
 URGENT = 0
-"""The rank of urgent requests, for which a consumer is waiting."""
+"""The rank of urgent requests, for which a guest is waiting."""
 QUIET_SECONDS = 0.2
 """A transfer may send once no higher-priority transfer has sent for this long."""
 DELAY_SECONDS_MAX = 1.0

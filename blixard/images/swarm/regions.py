@@ -8,7 +8,7 @@ another region, and a *nearby* node is in this node's region. A holder has the c
 A node that requests a piece from a distant node *claims* the piece: it tells the nearby nodes,
 which then wait for the piece instead of fetching it too. Each node starts with its own share of the
 pieces, so that claims rarely collide. The node then continues with any unclaimed piece. The share
-of a slow, late or failed node is therefore taken over without any election.
+of a slow, late or failed node is therefore taken over without further coordination.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ from blixard.images.swarm.pieces import piece_set
 
 CLAIM_SECONDS_MIN = 3.0
 CLAIM_LATENCY_FACTOR = 3.0
-"""A claim expires after this multiple of the time that a piece needs from another region.
+"""A claim expires after this multiple of the time needed to fetch a piece from another region.
 
 Claims expire because the claiming node may have failed.
 """
 SUPPLIER_SECONDS = 5.0
 """How long a node waits for data from nearby nodes before it fetches from other regions itself.
 
-This time exceeds the longest pause of a super-seeding holder; see `blixard.images.swarm.offers`.
+A holder pauses its offers while it waits for nodes to pass pieces on to each other (see
+`blixard.images.swarm.offers`). This time exceeds the longest such pause.
 """
 IMPORTERS_MAX = 8
 """The maximum number of nodes in a region that get a share of the pieces.
@@ -58,10 +59,10 @@ class RegionPlan:
     """One node's view of what its region fetches from other regions. Times are in seconds.
 
     :param own_share: the pieces to fetch first.
-    :param suppliers: the nearby nodes that bring the image into the region, if this node does not.
-        This node then fetches from other regions only if the suppliers fail.
-    :param prefers_holders: whether to fetch only from holders while a distant holder responds. Only
-        a holder can send a compressed image as small patches.
+    :param suppliers: the nearby nodes that are expected to provide the image if this node has no
+        share. This node then fetches from other regions only if the suppliers fail.
+    :param prefers_holders: whether to ignore distant nodes with an incomplete image as long as a
+        distant holder responds. Only a holder can send a compressed image as small patches.
     """
 
     def __init__(

@@ -1,4 +1,7 @@
-"""Serves an image to one reader (a peer that fetches it) over one connection. Blocking."""
+"""Serves an image to one reader (a peer that fetches it) over one connection. Blocking.
+
+A piece is a run of chunks that is transferred together.
+"""
 
 from __future__ import annotations
 

@@ -26,8 +26,9 @@ SUPER_SEEDED = (Locality.NEARBY, Locality.DISTANT_ALONE)
 
 Super-seeding offers each piece to only one reader of a group, which passes the piece on.
 
-The groups are separate, because nearby readers do not fetch pieces back from other regions. The
-remaining readers see all pieces, and divide them among the nodes of their region.
+Each group is super-seeded separately, because readers in this region would not fetch a piece from a
+reader in another region. Readers with `Locality.DISTANT` are not super-seeded. They see all pieces,
+and divide them among the nodes of their region.
 """
 
 
@@ -121,7 +122,7 @@ class SharedImage:
     def join(self, reader: str, node: str, begin: Begin, wake: Callable[[], None]) -> bool:
         """Add a reader. Return False if the image already has too many readers.
 
-        The other readers are told about `node` even if it is refused.
+        The other readers are told about `node` even if `node` is refused.
 
         :param reader: a name that is unique among the readers.
         :param begin: the reader's first message.

@@ -2,10 +2,10 @@
 
 A boot trace lists the chunks that a guest reads while it boots. If the trace were not divided, each
 node would fetch the same chunks from a holder (a node that has the complete image), and would get
-only a fraction of the holder's bandwidth. Instead, each piece is assigned to one node by rendezvous
-hashing. That node fetches the piece's traced chunks from a holder, and the other nodes fetch them
-from that node. The nodes need not agree on which nodes take part, because a disagreement only
-causes a duplicate request or a short delay.
+only a fraction of the holder's bandwidth. Instead, each piece (run of chunks) is assigned to one
+node by rendezvous hashing. That node asks a holder for the piece's chunks that are in the trace.
+The other nodes then fetch those chunks from the assigned node. The nodes need not agree on which
+nodes take part, because a disagreement only causes a duplicate request or a short delay.
 """
 
 from __future__ import annotations

@@ -84,7 +84,8 @@ def declared_size(form: SourceFormat, read: Callable[[int, int], bytes], size: i
             words, magic = _XZ_FOOTER.unpack(read(size - _XZ_FOOTER.size, _XZ_FOOTER.size))
             length = 4 * (words + 1)
             if magic == b"YZ" and length <= min(size - _XZ_FOOTER.size, _XZ_INDEX_BYTES_MAX):
-                # The index of the last stream: a count, then both lengths of each block.
+                # The index of the last stream: the number of blocks, then the compressed and
+                # uncompressed size of each block.
                 numbers = _decode_varints(read(size - _XZ_FOOTER.size - length + 1, length - 5))
                 return sum(list(numbers)[2::2])
     return 0

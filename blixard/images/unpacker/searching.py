@@ -163,7 +163,7 @@ class DiskSearch:
                 raise invalid(
                     "source", f"{_format_names([name])} in the archive: {error.message}"
                 ) from None
-            else:  # a text file, or a VMDK descriptor whose only extent may be in the archive too
+            else:  # a text file, or a VMDK's text descriptor (the data may be another member)
                 return
         if form in containers.COMPRESSED or form is SourceFormat.TAR:
             if len(layers) == LAYERS_MAX:
@@ -199,7 +199,8 @@ class DiskSearch:
             if is_secondary == is_other_secondary and not is_secondary:
                 raise _multiple_disks_error(other, disk)
             if is_secondary:
-                # Two ISO or firmware files are ambiguous, unless a real disk follows.
+                # With two ISO or firmware files, it is unclear which file to import. The archive is
+                # rejected unless a real disk is found later.
                 self._rejection = _multiple_disks_error(other, disk)
                 self._found = None
                 return
