@@ -8,7 +8,8 @@ A start proceeds as follows:
 
 1. `blixard.daemon.main` loads the settings, installs signal handlers and calls `Daemon.start`.
 2. The Unix sockets open first, so that callers can see what the node is waiting for.
-3. `blixard.daemon.joining` completes a pending cluster change, or joins a cluster if configured.
+3. `blixard.daemon.joining` completes an interrupted switch to another cluster, or joins a cluster
+   if configured.
 4. `Node.open` starts the consensus engine, and reads the node's identity from the engine's log.
 5. `PeerConnections` connects to the other nodes, and the TLS listeners open.
 6. Once the cluster state is loaded, `NodeRuntime` builds the pipeline and starts the cluster loops.

@@ -1,8 +1,9 @@
 """Changes the cluster or the role of a running node.
 
-The files for the new cluster are staged first. The node then stops, commits the change and
-restarts. A change of role needs this restart only if the node becomes or stops being an agent (a
-node that copies the log without being a Raft member).
+The files for the new cluster are first written next to the current files (staged). The node then
+stops, moves the staged files into place (commits the change), and restarts. A change of role needs
+this restart only if the node becomes or stops being an agent (a node that copies the log without
+being a Raft member).
 """
 
 from __future__ import annotations
@@ -41,7 +42,11 @@ class ClusterSwitcher:
         self._agent: bool | None = None
         self.staged = asyncio.Event()
         self.leave_relays: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
-        """Disconnects the node from its relays, which accept one connection per peer ID."""
+        """Disconnects the node from its NAT relay servers during a join.
+
+        The join connects with the same peer ID (public key), and a relay delivers to only one
+        connection per peer ID.
+        """
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Request admission to the cluster at `addresses`, and stage the new member's files."""
@@ -68,7 +73,8 @@ class ClusterSwitcher:
     async def leave(self) -> None:
         """Stage a switch to a new single-node cluster."""
         try:
-            # Keep the peer ID, because a relay may admit this host by that ID only.
+            # Keep the peer ID, because a relay with a list of allowed peer IDs would refuse a new
+            # ID.
             if self._settings.transport.iroh.relays:
                 await in_thread(partial(reserve_current_key, self._data_dir))
             await in_thread(

@@ -26,10 +26,11 @@ _log = structlog.get_logger(__name__)
 class HttpsContexts:
     """The TLS contexts of the HTTPS listener.
 
-    The operator's certificate is presented if the client requests a name (SNI) that this
-    certificate covers. If the node's own certificate has that name too, only browsers get the
-    operator's certificate. Other clients may trust only the cluster's CA, so they still get the
-    node's certificate.
+    The node has a certificate from the cluster's CA, and the operator may configure a second
+    certificate for browsers. The operator's certificate is presented if the client requests a name
+    (SNI) that this certificate covers. If the node's own certificate has that name too, only
+    browsers get the operator's certificate. Other clients may trust only the cluster's CA, so they
+    still get the node's certificate.
     """
 
     def __init__(self, settings: Tls, credentials: NodeCredentials) -> None:
@@ -86,7 +87,8 @@ class HttpsContexts:
         paths, seen = (self._settings.certificate_file, self._settings.key_file), None
         while True:
             await asyncio.sleep(RELOAD_SECONDS)
-            # Parsing an RSA key takes up to a second, so compare the files' versions first.
+            # Parsing an RSA key takes up to a second, so reload only if a file's inode or ctime has
+            # changed.
             versions = await in_thread(partial(operator_certificate.file_versions, *paths))
             if versions != seen:
                 seen = versions

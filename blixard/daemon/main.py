@@ -68,7 +68,7 @@ def main() -> None:
 
 
 def _print_peer_id(data_dir: Path) -> int:
-    """Print the node's peer ID, and return the exit code."""
+    """Print the node's peer ID (its Ed25519 public key), and return the exit code."""
     from blixard.security.peer_id import host_peer_key, id_of  # noqa: PLC0415 - slow import
 
     try:

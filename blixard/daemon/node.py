@@ -38,7 +38,7 @@ STOPPING = "stopping"
 
 
 def exit_on_crash(error: BaseException) -> None:
-    """Exit after an unexpected exception in a background task, so that the unit restarts.
+    """Exit after an unexpected exception in a background task, so that systemd restarts blixardd.
 
     Guests are not affected. A daemon that continued without the task would fail silently.
     """

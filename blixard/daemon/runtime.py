@@ -100,7 +100,8 @@ class NodeRuntime:
 
     :param node: a node that has the cluster state.
     :param cluster_switch: joins or leaves a cluster.
-    :param is_witness: whether the node is a witness, which never starts the local loops.
+    :param is_witness: whether the node is a witness, a Raft voter that runs no VMs. A witness never
+        calls `start_local_loops`.
     """
 
     def __init__(
@@ -252,7 +253,9 @@ class NodeRuntime:
     def start_lease_loop(self) -> LeaseLoop:
         """Start the loop that renews this node's lease for high availability.
 
-        Call this method before starting the other loops, so that the lease loop stops last.
+        The node may run highly available VMs only while it holds the lease. Loops stop in the
+        reverse order of their start, and this loop must stop last, so call this method before
+        starting the other loops.
         """
         self._fencing = loop = make_lease_loop(self.node, self.peers)
         self._cleanup.push_async_callback(close_lease_loop, loop)

@@ -169,8 +169,9 @@ class Daemon:
             node,
             peers,
             membership=node.engine,
-            # A witness does not have the cluster's key, so it gets a temporary key. That key only
-            # signs console tickets, and encrypts no stored data.
+            # A witness (a Raft voter that runs no VMs) does not have the cluster's encryption key,
+            # so it gets a temporary key. That key only signs the short-lived credentials for VM
+            # consoles, and encrypts no stored data.
             secrets=SecretBox(os.urandom(32)) if is_witness else await open_secrets(node),
             certificates=renewer,
             ca_sha256=credentials.ca_fingerprint,
@@ -199,7 +200,9 @@ class Daemon:
         work = remove_leftovers_periodically(runtime.node_ctx)
         task = spawn(work, name="leftovers of restores", on_failure=on_failure)
         self._stop_first.callback(task.cancel)
-        if self.settings.consensus.engine != "etcd":  # with etcd, all roles read the same log
+        # With etcd, a change of this node's role needs no restart, because all roles read the log
+        # from etcd.
+        if self.settings.consensus.engine != "etcd":
             task = spawn(self.cluster_switch.watch_role(), name="role", on_failure=on_failure)
             self._stop_first.callback(task.cancel)
         if self.settings.transport.http.announce:

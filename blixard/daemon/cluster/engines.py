@@ -40,7 +40,7 @@ def make_engine(
     :param network: the peer network; only the Raft engine uses it.
     :param name_of: maps a member ID to the member's name.
     :param before_snapshot: called with a log index before a snapshot removes the entries up to that
-        index. It must write the audit records of those entries to disk.
+        index. The callback must write the audit records of those entries to disk.
     """
     data_dir, snapshot_entries = (
         Path(settings.node.data_dir),
@@ -113,7 +113,8 @@ def _optional_path(text: str) -> Path | None:
 def _bootstrap_etcd_identity(settings: Settings) -> Identity:
     """Return the identity for a new log.
 
-    :raises BlixardError: if this node already had a log.
+    :raises BlixardError: if this node has a cluster's certificates, which means that its earlier
+        log is missing.
     """
     data_dir, etcd = Path(settings.node.data_dir), settings.consensus.etcd
     if (data_dir / "pki").exists():

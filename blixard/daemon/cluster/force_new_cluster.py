@@ -2,8 +2,9 @@
 
 Both options first prepare the new state. The Raft log stays unchanged until
 `PreparedRecovery.replace_log` is called. The new log has this node as the only voter. The new log
-also has a higher incarnation number. Members accept only peers with the same incarnation, so nodes
-with the old log are refused. The other nodes are no longer members and must join again.
+also has a higher incarnation, a number that distinguishes the recovered cluster from the old
+cluster. Members accept only peers with the same incarnation, so nodes with the old log are refused.
+The other nodes are no longer members and must join again.
 """
 
 from __future__ import annotations

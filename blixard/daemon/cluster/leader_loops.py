@@ -29,7 +29,9 @@ from blixard.services.base.node_context import PeerCaller
 
 
 class LeaderLoops:
-    """The loops for membership, liveness, clock skew, failover and operations such as a drain.
+    """The loops for membership, liveness, clock skew, failover and operations on many VMs.
+
+    An example of such an operation is moving all VMs off a node.
 
     :param call_peer: calls another node.
     :param on_failure: called on an unexpected exception in a loop.

@@ -30,9 +30,9 @@ def joined_as_witness(data_dir: Path) -> bool:
 def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool) -> bool:
     """Return whether to start without a hypervisor and without the cluster's keys. Blocking.
 
-    Whether a host is a witness is fixed when the host joins a cluster, so that an edit of
-    ``node.witness`` cannot abandon running VMs. The setting decides only while the host is alone in
-    an empty cluster.
+    The role is fixed when the host joins a cluster. Otherwise, an edit of ``node.witness`` could
+    turn a host with running VMs into a witness, and leave those VMs unmanaged. The setting takes
+    effect only while the host is alone in an empty cluster.
     """
     data_dir, name = Path(settings.node.data_dir), settings.node.name
     is_undecided = not has_joined and not join_blocker(state, name)
@@ -46,5 +46,5 @@ def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool
 
 
 def witness_description(name: str) -> NodeRecord:
-    """Return the description with which a witness reports its version and feature level."""
+    """Return the description with which a witness reports its version and supported features."""
     return NodeRecord(name=name, version=__version__, level=FEATURE_LEVEL)

@@ -42,7 +42,7 @@ def make_bmc_ports(node: Node, call_peer: PeerCaller, secrets: SecretBox) -> Bmc
 def update_fencing_gauges(
     metrics: FencingMetrics, state: ClusterState, membership: Membership
 ) -> None:
-    """Update the gauges of the BMCs and of the witness."""
+    """Update the gauges of the BMCs and of the witness (a Raft voter that runs no VMs)."""
     metrics.bmc_verified.clear()
     for bmc in state.bmcs.values():
         metrics.bmc_verified.labels(bmc.node).set(bmc.is_verified)

@@ -1,7 +1,8 @@
 """Implements the blixard-guard command. See `blixard.guard`.
 
-The guard is the service that freezes a node's armed guests when the node's lease expires, and that
-feeds the host's watchdog. An armed VM is a VM that may fail over automatically.
+An armed VM is a VM that may fail over automatically. A node may run armed VMs only while it holds a
+lease, which it renews with a quorum. The guard is the service that freezes the armed guests when
+that lease expires. The guard also feeds the host's watchdog.
 
 The guard does not read the settings file, because a mistake in that file would then keep the guard
 from restarting, and the watchdog would reset the host. blixardd passes the settings instead.
@@ -89,8 +90,8 @@ def main() -> None:
 def _prepare_exit(guard: Guard) -> bool:
     """Try to get all armed guests disarmed or stopped, and return whether that succeeded.
 
-    A stop and a restart send the same signal, so the guard must assume that it will not be
-    restarted.
+    systemd sends the same signal for a stop and for a restart, so the guard must assume that it
+    will not be restarted.
     """
     guard.request_disarm()
     guard.check()

@@ -1,7 +1,8 @@
 """Builds a node's lease loop, and connects the loop to blixard-guard, the peers and the metrics.
 
 The loop renews the node's lease: the time for which the node may run its highly available VMs
-without hearing from a quorum.
+without hearing from a quorum. blixard-guard is the service that freezes those VMs if the lease
+expires.
 """
 
 from __future__ import annotations
@@ -54,9 +55,9 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
 async def release_lease_early(loop: LeaseLoop) -> None:
     """Stop the loop as the first step of stopping the daemon, unless the host is shutting down.
 
-    Releasing the lease needs a quorum. Even if all daemons are stopped together, each node still
-    has a quorum at this point. A host that shuts down keeps its lease until its guests have shut
-    down and sent their last writes.
+    Stopping the loop releases the lease, which needs a quorum. The release comes first so that a
+    quorum still exists even if all daemons are stopped together. A host that shuts down keeps its
+    lease until its guests have shut down and their last disk writes have been replicated.
     """
     if loop.has_armed_guests and not await asyncio.to_thread(host.is_shutting_down):
         await close_lease_loop(loop)

@@ -54,7 +54,7 @@ def lan_address() -> str:
 
     This function is the fallback for a host without a default route.
 
-    A physical NIC, or a bridge that contains one, is preferred to internal networks.
+    A physical NIC, or a bridge with a physical NIC, is preferred to internal networks.
     """
     candidates = []
     for index, name in socket.if_nameindex():

@@ -16,9 +16,9 @@ _FIRST_DESCRIPTOR = 3
 def notify(*lines: str, descriptors: Sequence[int] = ()) -> None:
     """Send ``READY=1``, ``STOPPING=1`` or ``STATUS=...`` to the service manager, if any.
 
-    If the manager is busy, the message is dropped so that the daemon does not block. This function
-    waits only to send READY, because the manager kills a daemon that never reports READY, and to
-    send `descriptors`.
+    If the manager is busy, the message is dropped so that the daemon does not block. There are two
+    exceptions, for which this function waits: a message with `descriptors`, and READY. The manager
+    kills a daemon that never reports READY.
     """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:

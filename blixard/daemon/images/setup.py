@@ -21,7 +21,10 @@ GIB = 1024**3
 
 
 def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
-    """Create the store without opening it. `level` returns the cluster's current feature level."""
+    """Create the store without opening it.
+
+    :param level: returns the cluster's feature level, the set of features that all nodes support.
+    """
     return ImageStore(
         Path(settings.p2p.image_cache_dir),
         max_bytes=settings.p2p.max_cache_size_gb * GIB,

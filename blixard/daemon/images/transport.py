@@ -1,14 +1,14 @@
 """Negotiates image transfers between two daemons.
 
 On each node, a separate transfer process (the mover) reads and writes the image data. The daemon
-that needs an image opens a peer stream (a stream on the gRPC or QUIC connection between the
-daemons) and sends an `_ImageRequest`.
+that needs an image sends an `_ImageRequest` on a peer stream, which is a stream on the gRPC or QUIC
+connection between the daemons.
 
 The request can ask for a data channel, which is a direct TLS connection between the two movers. The
-reply is then a `_ChannelOffer`. If only the serving node can connect over TCP, the request contains
-the offer instead, and that node opens a reverse data channel. If the request does not ask for a
-data channel, the peer stream itself carries the image, and each daemon forwards the bytes to and
-from its mover.
+reply is then a `_ChannelOffer`. If TCP connections can be opened only from the serving node, the
+request contains the offer instead. The serving node then connects to the requesting node (a reverse
+data channel). If the request does not ask for a data channel, the peer stream itself carries the
+image, and each daemon forwards the bytes to and from its mover.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
     """A request for an image.
 
     `carrier` is `Carrier.LANE` to ask for a data channel. Otherwise it names the transport of the
-    peer stream that will carry the image. With `reverse`, the serving node opens the data channel
-    with the given `subject`, and then replies with an empty frame.
+    peer stream that will carry the image. With `reverse`, the serving node opens the data channel,
+    identifies the channel by `subject`, and then replies with an empty frame.
     """
 
     sha256: str

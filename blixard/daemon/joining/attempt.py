@@ -66,7 +66,8 @@ def load_or_create(
 
     The stored attempt is used only if it has the same token, name, address and `witness`.
 
-    :param peer_key: the key that the host keeps. By default, the host gets a new peer ID.
+    :param peer_key: an existing Ed25519 key, which identifies the host to its peers and relays. By
+        default, a new key is generated.
     :raises OSError: if the attempt cannot be stored.
     """
     directory = data_dir / DIRECTORY

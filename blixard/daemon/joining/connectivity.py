@@ -31,7 +31,7 @@ PROBE_TIMEOUT_SECONDS = 5.0
 
 @asynccontextmanager
 async def ensure_peer_listener(bind_address: str) -> AsyncIterator[str]:
-    """Make sure that a TLS listener responds on this host's peer port.
+    """Make sure that a TLS listener responds on this host's port for node-to-node traffic.
 
     Yields the SHA-256 (hex) of the listener's certificate, or '' if the configured port is 0. If a
     running blixardd already listens on the port, that listener is used.

@@ -1,4 +1,8 @@
-"""Requests admission to a cluster and stages the files from the reply."""
+"""Requests admission to a cluster and stages the files from the reply.
+
+Staging writes the new cluster's files next to the current files, without using them yet. A relay is
+a server that forwards packets between nodes behind NAT.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +93,7 @@ class Joiner:
             return await self._try_each(addresses, token, presented)
 
     async def _connect_relays(self, presented: PresentedEnrolment, stack: AsyncExitStack) -> None:
-        """Choose the peer key, and start connecting to the relays if the settings name any."""
+        """Choose the key that identifies this host, and start connecting to its relays, if any."""
         iroh = self._settings.transport.iroh
         is_reserved = await in_thread((self._data_dir / RESERVED_KEY_FILE).exists)
         if iroh.relays or is_reserved:
@@ -142,7 +146,8 @@ class Joiner:
             yield await opening
             return
         # The address may be a private address at another site. From this host, such an address is
-        # unreachable or belongs to a different host.
+        # unreachable or belongs to a different host. Report every failure as UNAVAILABLE, so that
+        # the caller goes on to try the relay.
         try:
             transport = await asyncio.wait_for(opening, _DIRECT_SECONDS)
         except TimeoutError as error:
@@ -222,9 +227,10 @@ class Joiner:
     ) -> JoinClusterRequest | None:
         """Return a request that may succeed after `error`, or None if there is none."""
         if error.code is Code.INVALID_ARGUMENT:
-            # An older member rejects the fields that it does not know. `shows` was added in 0.6.0,
-            # and `relays` at feature level 15. If `relays` is set, `witness` is encoded too, so the
-            # error may name either field.
+            # A member with an older version rejects the fields that it does not know, so retry
+            # without them. The field `shows` (the fingerprint of this host's certificate) was added
+            # in version 0.6.0, and `relays` at feature level 15. A request with `relays` always
+            # contains `witness` too, so the error may name either field.
             if error.field in ("relays", "witness") and request.relays:
                 return replace(request, relays=())
             return replace(request, shows="") if error.field == "shows" and request.shows else None

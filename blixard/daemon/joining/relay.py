@@ -1,4 +1,7 @@
-"""Connects a joining host to its relays, and to the member that the enrolment token names."""
+"""Connects a joining host to its relays, and to the member that the enrolment token names.
+
+A relay is a server that forwards packets between nodes behind NAT.
+"""
 
 from __future__ import annotations
 

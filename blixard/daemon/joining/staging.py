@@ -159,7 +159,7 @@ def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
 
 
 def _encode_members(members: tuple[MemberAddress, ...]) -> bytes:
-    """Encode the members without empty fields, which an older version would refuse to read."""
+    """Encode the members. Empty fields are omitted, so that an older version can read the file."""
     return msgspec.json.encode(
         [{name: value for name, value in asdict(member).items() if value} for member in members]
     )
@@ -172,8 +172,9 @@ def _pki_files(
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
     is_valid = matches_key(certificate, key) and is_signed_by(certificate, ca)
-    # Accept a certificate without a peer ID, because a voter older than 0.4.0 does not include one.
-    # The node then renews the certificate at startup.
+    # Accept a certificate without a peer ID (the node's Ed25519 public key), because a voter that
+    # runs a version before 0.4.0 does not include that ID. The node then renews the certificate at
+    # startup.
     accepted_peer_ids = (
         "",
         id_of(read_peer_key(join_attempt.peer_key_pem)) if join_attempt.peer_key_pem else "",

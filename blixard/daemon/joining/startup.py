@@ -1,4 +1,4 @@
-"""Completes a pending cluster change at startup, or joins a cluster on the first start."""
+"""Completes an interrupted switch to another cluster, or joins a cluster on the first start."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def _should_join(settings: Settings) -> bool:
     """Return whether to join a cluster on the first start.
 
     The host joins if ``cluster.join`` is set, or if both the settings and the enrolment token name
-    a relay.
+    a relay (a server that forwards packets between nodes behind NAT).
     """
     cluster = settings.cluster
     if cluster.join or not (cluster.join_token_file and settings.transport.iroh.relays):

@@ -86,7 +86,8 @@ class NativeAttempt:
     def watch(self, connections: QemuConnections, tunnel: Tunnel) -> None:
         """Unlock the certificate directory once QEMU has loaded the certificates.
 
-        Abort QEMU's connections when the migration's tunnel ends.
+        Also abort QEMU's connections when `tunnel` ends. The tunnel is Blixard's own connection
+        between the two nodes, and its heartbeats detect a dead peer.
         """
         self._task = spawn(
             self._watch(connections, tunnel), name="native TLS", on_failure=self._host.on_failure

@@ -1,8 +1,9 @@
 """Watches and aborts the TCP connections between the two QEMU processes of a migration.
 
 QEMU does not notice a dead peer for many minutes. During the switchover, QEMU does not even respond
-to an abort, because QEMU holds its global lock while it sends. Only resetting its connections from
-outside frees QEMU, so that libvirt resumes the guest.
+to a request to abort the migration, because QEMU holds its global lock while it sends. The only way
+to unblock QEMU is to reset its connections from outside the process. libvirt then resumes the
+guest.
 """
 
 from __future__ import annotations
@@ -70,7 +71,8 @@ class QemuConnections(msgspec.Struct, frozen=True, kw_only=True):
 def abort_recorded(directory: Path) -> None:
     """Abort the recorded connections of a daemon that was killed.
 
-    Without that daemon's tunnel heartbeats, nothing would detect a dead peer on these connections.
+    That daemon monitored the other node with heartbeats. If the connections stayed open, nothing
+    would detect a dead peer on them.
     """
     for path in directory.glob("*.json"):
         # The file is incomplete if the daemon was killed while writing it.

@@ -40,8 +40,8 @@ from blixard.security.pki import NodeCredentials
 PEER_TIMEOUT_SECONDS = 6.0
 """A peer that sends nothing for this long is considered down.
 
-Without this timeout, libvirt would wait 30 seconds or more, and the guest may be paused all that
-time.
+Without this timeout, libvirt would wait 30 seconds or more, and the guest could stay paused all
+that time.
 """
 
 
@@ -100,7 +100,7 @@ class MigrationTunnels:
         )
 
     async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> TunnelEnd:
-        """On the source, listen on `sockets` and tunnel their connections to the offering node."""
+        """On the source, listen on `sockets` and tunnel their connections to the target."""
         offer.check()
         identity, host = self.identity_of(offer.node), await self.resolve(offer.node, offer.host)
         try:
@@ -125,13 +125,16 @@ class MigrationTunnels:
                 listener.close()
 
     async def open_for_socket(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
-        """Tunnel one connected socket to the offering node. The caller must close `connected`."""
+        """Tunnel one connected socket to the node that made the offer.
+
+        The caller must close `connected`.
+        """
         offer.check()
         identity, host = self.identity_of(offer.node), await self.resolve(offer.node, offer.host)
         return await self.manager.open(identity, host, offer, [connected], on_end=lambda: None)
 
     def identity_of(self, node: str) -> Peer:
-        """Return the identity that a member must prove. Raises UNAVAILABLE for any other node."""
+        """Return the identity in a member's certificate. Raises UNAVAILABLE for a non-member."""
         return peer_identity(self._identity.cluster_id, self._require_member(node))
 
     async def resolve(self, node: str, advertised: str) -> str:

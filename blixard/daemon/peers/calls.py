@@ -1,4 +1,7 @@
-"""Makes this node's calls to other members over the configured transports."""
+"""Makes this node's calls to other members over the configured transports.
+
+A relay is a server that forwards packets between nodes behind NAT.
+"""
 
 from __future__ import annotations
 
@@ -125,7 +128,7 @@ class PeerCalls:
         return tuple(streams_by_kind[kind] for kind in preferred)
 
     def image_streams_to(self, member: int) -> tuple[tuple[Carrier, PeerStreams], ...]:
-        """Return `image_streams` for one member.
+        """Return the transports that can carry an image to one member, in order of preference.
 
         If either node has a relay, the QUIC transport is the one that can send through relays.
         """

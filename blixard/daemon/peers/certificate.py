@@ -1,4 +1,4 @@
-"""Renews the certificate of a node that lacks the CA key, by asking a voter to issue it."""
+"""Renews the certificate of a node that lacks the CA key, by asking a Raft voter that has it."""
 
 from __future__ import annotations
 

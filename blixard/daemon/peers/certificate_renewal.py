@@ -51,9 +51,9 @@ class CertificateRenewer:
     :param request_from_voter: requests a certificate from another member if this node cannot issue
         it.
     :param is_voter: whether this node is a voter, which must have the CA key.
-    :param now_ms: returns Unix time in milliseconds. A jump of this clock triggers a check. If the
-        clock was ahead when the certificate was issued, the certificate's validity starts in the
-        future after the clock is corrected.
+    :param now_ms: returns Unix time in milliseconds. A jump of this clock triggers a check. The
+        reason is that a certificate may have been issued while the clock was ahead. After the clock
+        is set back, that certificate is not valid yet.
     """
 
     def __init__(

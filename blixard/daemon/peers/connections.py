@@ -1,7 +1,9 @@
 """Manages this node's connections to the other members, once its identity is known.
 
 A member is a Raft voter, a Raft learner, or an agent (a node that copies the log without taking
-part in Raft).
+part in Raft). A witness is a Raft voter that runs no VMs and holds no cluster keys. A relay is a
+server that forwards packets between nodes behind NAT. A peer ID is the Ed25519 public key that
+identifies a node.
 """
 
 from __future__ import annotations
@@ -123,8 +125,9 @@ class PeerConnections:
         settings = self._settings = node.settings
         self._initial_addresses = {member.id: member.address for member in initial_members}
         # Copy the identity and the incarnation now, because a stopped engine no longer provides
-        # them and this object outlives the engine. (A leader needs these connections to transfer
-        # leadership while its engine stops.)
+        # them. This object outlives the engine, since a leader needs these connections to transfer
+        # leadership while its engine stops. The incarnation is a number that increases with each
+        # recovery from lost quorum.
         self._identity, self._incarnation = node.identity, node.engine.identity.incarnation
         self._tasks: list[asyncio.Task[None]] = []
         self.on_removal: list[Callable[[int], None]] = []
@@ -175,7 +178,8 @@ class PeerConnections:
         self.tunnels: Tunnels = self._tunnels
         self._native_tls = NativeTlsMigrations(settings, self._tunnels, on_failure=node.on_failure)
         self.native_tls: NativeTls | None = self._native_tls
-        # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
+        # Disk replication always uses the gRPC streams. Raft uses gRPC or QUIC, depending on the
+        # transport settings, so `streams` is replaced afterwards.
         replication = TunnelReplicationTransport(
             self._identity.name, self.grpc_network.streams, self._tunnels, lambda: node.state
         )
@@ -207,8 +211,7 @@ class PeerConnections:
     ) -> None:
         """Start listening, and connect the engine's `network` to the peers.
 
-        :param new_listener: creates the QUIC listener that serves a member if this node or that
-            member has a relay.
+        :param new_listener: creates the QUIC listener for traffic that may arrive through a relay.
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self._native_tls.recover()
@@ -312,7 +315,7 @@ class PeerConnections:
         return member is not None and member.role is MemberRole.VOTER
 
     def needs_ca_key(self) -> bool:
-        """Return whether this node must have the CA key, as every voter but a witness must."""
+        """Return whether this node must have the CA key. All voters except witnesses must."""
         member = self._node.state.member_by_id(self._identity.number)
         return member is not None and member.is_full_voter
 
@@ -332,7 +335,8 @@ class PeerConnections:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        # Close the tunnels first, because a migrating guest may be paused until its tunnel ends.
+        # Close the connections of migrations first, because a migrating guest may stay paused until
+        # they end.
         await self._native_tls.close()
         await self._tunnels.close()
         if self._images is not None:
@@ -382,7 +386,7 @@ class PeerConnections:
         return next((parse_bind_address(address)[0] for address in others if address), None)
 
     async def _announce_to_peers(self) -> None:
-        """Contact the other members periodically unless this node is a voter with a known leader.
+        """Contact the other members periodically if this node is a non-voter or has no leader.
 
         Each contact tells the others this node's current address. In Raft, a learner only replies
         to the leader. Without this contact, a leader that has an outdated address for the learner

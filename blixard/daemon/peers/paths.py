@@ -2,6 +2,9 @@
 
 `blixard.daemon.peers.relay` selects the members, and `blixard.transport.paths` selects the path to
 each member.
+
+A relay is a server that forwards packets between nodes behind NAT. A peer ID is the Ed25519 public
+key that identifies a node.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ class MemberPathLayer:
         self._certified_id = _certified_id(credentials)
         self._members: Mapping[int, MemberAddress] = {}
         self._new_ids: dict[tuple[int, str], str] = {}
-        """Maps a member's ID and recorded peer ID to the peer ID that the member has now."""
+        """The changed peer IDs, keyed by (member ID, old peer ID in the members table)."""
         self._resolved: dict[str, tuple[float, tuple[str, ...]]] = {}
         self._tasks = [spawn(self._refresh(), name="paths", on_failure=on_failure)]
         if udp is not None:

@@ -28,7 +28,10 @@ class PeerPorts(PeerConnections, Protocol):
         ...
 
     def own_paths(self) -> MemberPaths | None:
-        """Return the peer ID, relays and TCP reachability for this node's member record, if any."""
+        """Return how other nodes can reach this node through NAT, for the members table.
+
+        The result, if any, holds this node's public key, relay servers and TCP reachability.
+        """
         ...
 
     def changed_addresses(self) -> Mapping[int, str]:

@@ -43,8 +43,8 @@ class RelayTransport:
     """Implements `blixard.transport.strategy.peers.RelayedTransport` and `PeerStreams`.
 
     This object owns the node's UDP port (`udp`), which must outlive the QUIC listener because a
-    stopping leader still needs its peers. `tcp_unreachable` holds the IDs of the members that
-    answer only over QUIC. `started` is set once the path layer runs.
+    stopping leader still needs the port to transfer leadership. `tcp_unreachable` holds the IDs of
+    the members that answer only over QUIC. `started` is set once the path layer runs.
 
     :param initial_members: the members that a newly joined node contacts until it has the state.
     :param address: this node's advertised ``HOST:PORT``.
@@ -113,7 +113,10 @@ class RelayTransport:
         return MemberPaths(self.peer_id, self._own_relays, tuple(unreachable))
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
-        """Return an endpoint that acts for the principal of `call`, or for this node if None."""
+        """Return an endpoint whose calls carry the identity of the caller of `call`.
+
+        If `call` is None, the calls carry this node's identity.
+        """
         return self._require_layer().quic.endpoint(to, call)
 
     def open(
@@ -157,7 +160,7 @@ class RelayTransport:
 
     @asynccontextmanager
     async def disconnected(self) -> AsyncIterator[None]:
-        """Disconnect from the relays during a join, because the join uses the same peer ID."""
+        """Disconnect from the relays during a join, because the join connects with the same key."""
         if self._layer is None:
             yield
             return

@@ -1,6 +1,7 @@
 """Finds the members that answer this node over QUIC but not over TCP.
 
-Live migration and replication need TCP, so the result is recorded in this node's member record.
+Live migration and disk replication need TCP, so the result is recorded in this node's member
+record.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ RECHECK_SECONDS = 30.0
 CONFIRM_SECONDS = 3.0
 """How long TCP must keep failing, while QUIC works, before a member is recorded as unreachable.
 
-The delay ignores the shorter failure that a member's restart causes.
+A member's restart can also make TCP fail briefly. The delay keeps that failure from being recorded.
 """
 
 

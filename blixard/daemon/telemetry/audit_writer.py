@@ -22,7 +22,7 @@ consensus log is replayed.
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
 DENIAL_SUMMARY_SECONDS = 3600.0
-"""Interval at which a summary of denied reads is written to the audit log.
+"""Interval at which a summary of denied read requests is written to the audit log.
 
 The summary says how often each denied read was repeated.
 

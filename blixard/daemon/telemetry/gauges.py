@@ -95,7 +95,8 @@ async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -
     metrics.ha.expired_leases.set(
         sum(lease.state is LeaseState.EXPIRED for lease in state.leases.values())
     )
-    # Simulate in a thread, because the plan covers all VMs.
+    # Use a thread, because `host_losses` simulates the failure of each host, which involves all
+    # VMs.
     metrics.ha.set_losses(await asyncio.to_thread(host_losses, state, now_ms))
 
 

@@ -215,9 +215,10 @@ class VmLoops:
     async def close(self) -> None:
         """Stop each loop after its current step, even if stopping another loop fails.
 
-        Guests keep running, with two exceptions. If the host is shutting down, the guests that are
-        replicated or that stream their image are shut down. Otherwise, a streaming guest pauses at
-        its next read from the image.
+        Guests keep running, except for guests with replicated disks and streaming guests. A
+        streaming guest reads its base image from the daemon over NBD. If the host is shutting down,
+        both kinds of guest are shut down. If only the daemon stops, replicated guests keep running,
+        and a streaming guest pauses at its next read from the image.
         """
         async with AsyncExitStack() as stack:
             vm_loops = (
