@@ -1,10 +1,11 @@
 """Implements the data channel handshake: mutual TLS, then a ticket, then frames.
 
-The client sends a one-time ticket, which the server's node issued earlier, and the channel's
-subject. The ticket and the subject are 32 bytes each. The subject says what the channel carries: it
-is the SHA-256 of an image or of a tunnel identifier. The server answers with a length byte and that
-many ASCII characters. The characters give the reason for a refusal. A length of 0 means that the
-channel is accepted.
+A data channel is a direct TLS connection between two nodes for bulk data. The client sends two
+values: a one-time ticket that the server's node issued earlier, and the channel's subject. The
+ticket and the subject are 32 bytes each. The subject says what the channel carries: it is the
+SHA-256 of an image or of a tunnel identifier. The server answers with a length byte and that many
+ASCII characters. The characters give the reason for a refusal. A length of 0 means that the channel
+is accepted.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Authenticates both ends of a data channel by their node certificates.
 
-The node URI in a certificate is compared as text, so the process that serves data channels does
-not need to parse certificates.
+A data channel is a direct TLS connection between two nodes for bulk data. A node's certificate
+contains a URI that identifies the node. That URI is compared as text, so the process that serves
+data channels does not need to parse certificates.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ TUNNEL_ALPN = "blixard/tunnel/1"
 """The ALPN names of the data channel protocols.
 
 Never use the name ``blixard/image-lane/2``. A client of Blixard 0.10.0 prefers that name to
-`IMAGE_ALPN`. If the server selects that name, the client stops using TLS.
+`IMAGE_ALPN`. If the server selected that name, such a client would stop using TLS.
 """
 
 

@@ -1,4 +1,8 @@
-"""Accepts and authenticates data channels from other nodes."""
+"""Accepts and authenticates data channels from other nodes.
+
+A data channel is a direct TLS connection between two nodes for bulk data. The connecting node
+presents its certificate and a one-time ticket that this node has issued.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Issues short-lived one-time tickets. Each ticket allows one node to open one data channel.
 
-A ticket is valid for one *subject*: the SHA-256 that identifies the image or tunnel that the
-channel will carry.
+A data channel is a direct TLS connection between two nodes for bulk data. A ticket is valid for one
+*subject*: the SHA-256 that identifies the image or tunnel that the channel will carry.
 """
 
 from __future__ import annotations

@@ -38,9 +38,10 @@ class SidecarKind(Generic[MessageT]):
     :param module: the Python module to run. Its argument is the control socket's file descriptor.
     :param name: the name used in log and error messages.
     :param decoder: decodes the messages that the sidecar sends.
-    :param may_hang: true if the sidecar accesses a mount that can hang. The sidecar is then blocked
-        in the kernel, where even SIGKILL has no effect. Such a sidecar is abandoned if it does not
-        exit, so it must not need any cleanup.
+    :param may_hang: true if the sidecar accesses a mount that can hang. A hung mount blocks the
+        sidecar in the kernel, where even SIGKILL has no effect. If such a sidecar does not exit,
+        blixardd stops waiting and leaves the process behind (abandons it). The sidecar must
+        therefore not need any cleanup.
     """
 
     module: str
@@ -54,7 +55,8 @@ class Sidecar(Generic[MessageT]):
 
     The process exits after `request_stop`, or when blixardd exits.
 
-    `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
+    `port` is the port on which the sidecar accepts data channels (TLS connections from other
+    nodes), or 0 if it accepts none.
     """
 
     def __init__(

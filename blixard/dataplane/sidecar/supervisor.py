@@ -22,8 +22,9 @@ AnswerT = TypeVar("AnswerT", bound=Answer)
 KEEP_ALIVE_SECONDS = 30.0
 """The minimum time that a sidecar is kept after `Supervisor.ensure_running`, even if it is idle.
 
-The value equals the lifetime of a data channel ticket. A ticket exists only in the memory of the
-sidecar that issued it, so stopping the sidecar earlier would invalidate the ticket.
+The value equals the lifetime of a ticket, the one-time credential with which another node connects
+to a sidecar. A ticket exists only in the memory of the sidecar that issued it, so stopping the
+sidecar earlier would invalidate the ticket.
 """
 
 _log = structlog.get_logger(__name__)
@@ -75,7 +76,7 @@ class Supervisor(Generic[MessageT]):
                 raise BlixardError(Code.UNAVAILABLE, "the node is stopping")
             self._used_at = asyncio.get_running_loop().time()
             if self._process is None:
-                if self._reader_tasks:  # the previous sidecar still holds the data channel port
+                if self._reader_tasks:  # the previous sidecar still holds the listening port
                     await asyncio.wait(self._reader_tasks)
                 self._process = await self._start()
                 work = self._read_messages(self._process)

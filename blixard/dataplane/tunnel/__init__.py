@@ -1,8 +1,9 @@
 """Forwards the Unix sockets of a migration from the source host to the target host.
 
 The tunnel process, a helper process of blixardd, forwards the data. That process does not open
-local sockets itself. It receives them from blixardd. Replication uses tunnels too. Each tunnel has
-one heartbeat channel. When the heartbeat stops, all connections of the tunnel are cut at once.
+local sockets itself. It receives them from blixardd. Disk replication uses tunnels too. A tunnel
+consists of TLS connections: one heartbeat channel, and one data channel for each forwarded
+connection. When the heartbeat stops, all connections of the tunnel are cut at once.
 
 Start reading at `blixard.dataplane.tunnel.client`, the daemon's side. A tunnel is used in these
 steps:

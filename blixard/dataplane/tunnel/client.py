@@ -1,7 +1,8 @@
 """Controls the tunnel process from blixardd.
 
 The tunnel process is a helper process that forwards local Unix sockets to another node over TLS. A
-tunnel has one named *stream* for each socket that it forwards.
+tunnel has one named *stream* for each socket that it forwards. Its TLS connections are called data
+channels. A ticket is a one-time credential for opening a data channel.
 """
 
 from __future__ import annotations
@@ -147,7 +148,7 @@ class TunnelManager:
         return process.port, answer.ticket
 
     def admitted_end(self, operation: str) -> TunnelEnd:
-        """Return the end that the latest `admit` for the operation has created.
+        """Return the tunnel end from the latest call of `admit` for this operation.
 
         :raises BlixardError: UNAVAILABLE if that tunnel has already ended.
         """

@@ -1,4 +1,7 @@
-"""Forwards one local connection over a data channel, in both directions."""
+"""Forwards one local connection over a data channel, in both directions.
+
+A data channel is a direct TLS connection between two nodes for bulk data.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +88,7 @@ def _receive(local: socket.socket, link: Link, counter: ByteCounter) -> bool:
             try:
                 local.sendall(frame[1])
             except OSError:
-                return True  # the local program stopped reading; its own output is still forwarded
+                return True  # the local program stopped reading; its output is still forwarded
     except LinkBrokenError:
         pass
     return False

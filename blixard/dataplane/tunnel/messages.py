@@ -1,7 +1,8 @@
 """Defines the control messages between blixardd and the tunnel process.
 
 The `tunnel` fields hold the number that blixardd assigns to each tunnel end. A *stream* is one of
-the named sockets that a tunnel forwards, such as "disks" or "memory".
+the named sockets that a tunnel forwards, such as "disks" or "memory". A data channel is a direct
+TLS connection between two nodes for bulk data.
 """
 
 from __future__ import annotations

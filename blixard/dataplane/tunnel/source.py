@@ -1,7 +1,8 @@
 """Implements the source end of a tunnel, which forwards local connections to the target.
 
-A *stream* is one of the named sockets that a tunnel forwards. Each connection needs a one-time
-ticket, which the source requests from the target over the tunnel's heartbeat channel.
+A *stream* is one of the named sockets that a tunnel forwards. Each local connection is forwarded
+over its own TLS connection (data channel). Opening a data channel needs a one-time ticket. The
+source requests the tickets over the heartbeat channel, which is the tunnel's control connection.
 """
 
 from __future__ import annotations

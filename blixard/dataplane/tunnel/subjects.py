@@ -1,7 +1,8 @@
 """Derives the ticket subjects for the data channels of a tunnel.
 
-A *subject* is a SHA-256 that identifies what a data channel carries. Each ticket is issued for one
-subject, and is valid only for a channel with that subject.
+A data channel is a direct TLS connection between two nodes for bulk data. A ticket is a one-time
+credential for opening a data channel. A *subject* is a SHA-256 that identifies what a data channel
+carries. Each ticket is issued for one subject, and is valid only for a channel with that subject.
 """
 
 from __future__ import annotations

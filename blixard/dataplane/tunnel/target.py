@@ -1,4 +1,8 @@
-"""Implements the target end of a tunnel, which connects data channels to local sockets."""
+"""Implements the target end of a tunnel, which connects data channels to local sockets.
+
+A data channel is a direct TLS connection between two nodes for bulk data. A ticket is a one-time
+credential for opening a data channel.
+"""
 
 from __future__ import annotations
 

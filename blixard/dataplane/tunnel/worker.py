@@ -1,4 +1,8 @@
-"""Runs the main loop of the tunnel process. Each data channel is served in its own thread."""
+"""Runs the main loop of the tunnel process. Each data channel is served in its own thread.
+
+The tunnel process forwards local Unix sockets to other nodes. A data channel is a direct TLS
+connection between two nodes for bulk data.
+"""
 
 from __future__ import annotations
 
