@@ -1,1 +1,1 @@
-"""The entry point under which a daemon of version 0.10.0 starts its tunnel process."""
+"""Keeps the module name that blixardd 0.10.0 uses to start its migration tunnel process."""

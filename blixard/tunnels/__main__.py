@@ -1,4 +1,8 @@
-"""`python -m blixard.tunnels`, for an old daemon that still runs after an upgrade in place."""
+"""Runs the tunnel process under its old name, `python -m blixard.tunnels`.
+
+After a package upgrade, the old daemon keeps running until it is restarted, and still uses this
+name.
+"""
 
 from blixard.dataplane.tunnel.__main__ import main
 
