@@ -64,7 +64,8 @@ def is_key(given: str) -> bool:
 def read(text: str) -> list[str]:
     """Return the keys in a text: a single key, an authorized_keys file, or a PuTTY export.
 
-    :raises PublicKeyError: naming the line.
+    :raises PublicKeyError: if the text has no key, or has a malformed line. The message names that
+        line.
     """
     if _PRIVATE_KEY.search(text):
         raise PublicKeyError(
