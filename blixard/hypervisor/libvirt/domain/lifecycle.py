@@ -97,6 +97,12 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
     state, _ = domain_state(*domain.state())
     if state is DomainState.PAUSED:
         _resume_if_paused(domain)
+        # libvirt reports a killed QEMU as paused until it has noticed the exit. A migration that
+        # took this call for a success would end with a guest that nothing restarts.
+        if _is_in_state(domain, DomainState.FAILED):
+            raise BlixardError(
+                Code.UNAVAILABLE, "the guest's process exited while it was being resumed"
+            )
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
         nics = _update_saved_nics(domain, definition.nics) if is_saved(domain) else definition.nics
