@@ -54,6 +54,12 @@ _log = structlog.get_logger(__name__)
 
 ATTEMPTS_MAX = 3
 """The maximum number of attempts for a migration that fails with transient errors."""
+RECONNECT_SECONDS = 6.0
+"""The pause before the last attempt, if the second attempt failed before the target answered.
+
+After a network outage, calls to the target fail immediately until gRPC has reconnected, which can
+take this long. Without the pause, all attempts could fail although the network works again.
+"""
 REPORT_SECONDS = 1.0
 """How often the migration's progress is reported."""
 LEADER_CHECK_SECONDS = 1.0
@@ -431,6 +437,14 @@ class MigrationSource:
     async def _handle_failure(self, error: BlixardError) -> None:
         """Retry after a transient error; otherwise end the migration."""
         _log.warning("migration attempt failed", vm=self._vm.name, error=str(error))
+        operation = self._latest_operation()
+        attempts = operation.attempts if isinstance(operation.attempts, int) else 0
+        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and attempts + 1 < ATTEMPTS_MAX
+        if self._operation.way is MigrationWay.RESTART:
+            retry = False  # The guest is off and should run, so restart it here without delay.
+        if retry and attempts and self._data_path is UNSET:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._wait_for_abort_request(), RECONNECT_SECONDS)
         if self._abort_reason():  # the abort itself may have caused the error
             await self._handle_abort()
             return
@@ -439,11 +453,6 @@ class MigrationSource:
                 OperationState.FAILED, "the guest shut down during the migration"
             )
             return
-        operation = self._latest_operation()
-        attempts = operation.attempts if isinstance(operation.attempts, int) else 0
-        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and attempts + 1 < ATTEMPTS_MAX
-        if self._operation.way is MigrationWay.RESTART:
-            retry = False  # The guest is off and should run, so restart it here without delay.
         if retry and not await self._has_crashed() and await self._restore_disks():
             await self._advance(OperationState.PREPARING, f"retrying: {error.message}")
             return

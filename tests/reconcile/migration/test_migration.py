@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -59,6 +60,27 @@ async def test_migration_succeeds_when_a_renamed_vm_uses_the_domain_name_on_the_
     assert operation.state is OperationState.COMPLETED, operation
     names = {seen.name for seen in await hosts["n2"].backend.observe_all()}
     assert names == {"web1", f"web1.{vm.uuid[:8]}"}
+
+
+async def test_last_attempt_waits_until_the_connection_to_the_target_has_recovered(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seconds, failures = 0.5, 0
+    monkeypatch.setattr("blixard.reconcile.migration.source.RECONNECT_SECONDS", seconds)
+    target = hosts["n2"].migration_loop
+    admit = target.admit
+
+    async def fail(*_: object) -> bytes:
+        nonlocal failures
+        failures += 1
+        if failures == 2:
+            asyncio.get_running_loop().call_later(seconds, setattr, target, "admit", admit)
+        raise BlixardError(Code.UNAVAILABLE, "cannot reach n2")
+
+    monkeypatch.setattr(target, "admit", fail)
+    await hosts.vm()
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n2"))
+    assert (operation.state, failures) == (OperationState.COMPLETED, 2)
 
 
 async def test_both_tunnel_ends_start_while_the_target_prepares(hosts: Hosts) -> None:
