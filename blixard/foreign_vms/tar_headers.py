@@ -79,7 +79,7 @@ class HeaderParser:
         name = pending.get(b"path", b"").decode("utf-8", "surrogateescape") or header.name
         if header.issparse() or any(key.startswith(b"GNU.sparse.") for key in pending):
             raise refused(
-                f"contains {sanitize(name)} as a sparse member: create it without --sparse"
+                f"contains {sanitize(name)} as a sparse member: run tar without --sparse"
             )
         size = _parse_decimal(pending[b"size"]) if b"size" in pending else header.size
         if header.isdir() or header.issym() or header.islnk() or header.isdev():

@@ -1,4 +1,4 @@
-"""Describes foreign domains: the libvirt domains on a node that Blixard does not manage."""
+"""Describes foreign domains: a node's libvirt domains that Blixard does not manage."""
 
 from __future__ import annotations
 

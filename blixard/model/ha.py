@@ -37,7 +37,7 @@ class LeaseState(StrEnum):
     """The state of a node's lease."""
 
     ACTIVE = "active"
-    RELEASED = "released"  # the daemon stopped on a running host, and disarmed all its VMs
+    RELEASED = "released"  # the daemon disarmed its VMs and exited; the host is still up
     SHUT_DOWN = "shut_down"  # the host shut down cleanly; its VMs stay armed
     BANNED = "banned"  # renewals are refused, because the host's power is about to be cut
     EXPIRED = "expired"  # the host is fenced, so its armed VMs may fail over
@@ -56,7 +56,7 @@ class HaState(StrEnum):
     PROTECTED = "protected"  # the VM would fail over if its host failed now
     UNPROTECTED = "unprotected"  # the VM would not fail over
     FAILING_OVER = "failing_over"  # the host has failed, and the VM will start on another node
-    WAITING = "waiting"  # the host has failed, and the VM needs an operator or its host
+    WAITING = "waiting"  # the VM waits until its failed host returns or an operator acts
 
 
 class VmHa(Value, frozen=True):
@@ -82,7 +82,7 @@ class NodeHa(Value, frozen=True):
     """The public view of a node's lease and fencing.
 
     `lease` is None if the node has never had a lease. A node renews its lease only while it has
-    armed VMs. `message` says why the node cannot be fenced.
+    armed VMs. If the node cannot be fenced, `message` says why.
     """
 
     name: str = ""

@@ -72,7 +72,7 @@ class OldDiskRecord(Value, frozen=True):
     `paths` lists the disk files, and is empty until the node has set the files aside, by moving
     them out of the VM's paths. While `paths` is empty, the node may still have the VM's domain, and
     even a running guest. `split_brain_at_ms` is when the node reported that this guest was still
-    running; UNSET if there was no such report, and always before INTEGRITY_LEVEL.
+    running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
     """
 
     id: str
@@ -130,7 +130,7 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     of `node`.
 
     `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
-    desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
+    desired state is running. It is UNSET otherwise (always UNSET before INTEGRITY_LEVEL).
 
     `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
     has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value

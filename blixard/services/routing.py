@@ -1,8 +1,8 @@
-"""Routes each call to the node that must run it, as a dispatcher that wraps the pipeline.
+"""Routes each call to the node that must run it.
 
 Any node accepts any call. If the method table (`blixard.schema.methods`) assigns the call to
 another node, the call is authorized and validated locally, and then forwarded with its request ID.
-A call is forwarded at most once.
+A node never forwards a call that another node has forwarded to it.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ class Router:
         witnesses = [member.name for member in state.members.values() if member.is_witness]
         nodes = sorted({*state.nodes, *witnesses} - {self._node_ctx.node})
         if call.request.from_index:
-            nodes = []  # only changes are requested, and every node records those
+            nodes = []  # only replicated events have an index, and every node has those
         unreachable = {node for node in nodes if unreachable_reason(state, node)}
         remote_streams = {
             node: self._peers.stream(member_id, call)
@@ -181,7 +181,8 @@ class Router:
     async def _run_on_leader(self, call: Call) -> Value:
         """Run the call on the leader.
 
-        If the leader fails, the call is retried, unless a retry could carry out the call twice.
+        If the leader fails, the call is retried, and its request ID prevents a duplicate change. A
+        call with `Effect.LOCAL` acts outside the log, so it is not retried once it was sent.
         """
         if call.entry_node:
             return await self._run_as_leader(call)

@@ -28,7 +28,7 @@ YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
 ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
 -----END DH PARAMETERS-----
 """
-"""The group ffdhe2048 of RFC 7919.
+"""The content of ``dh-params.pem``: the Diffie-Hellman group ffdhe2048 of RFC 7919.
 
 TLS 1.3 does not use this file. However, without the file the target's QEMU searches for a prime at
 the start of every migration.

@@ -46,13 +46,13 @@ class VmReport(Value, frozen=True):
     `agent_connected` is UNSET if there is no guest agent. UNSET fields are not encoded, so older
     reports keep their encoding. `vcpus` and `memory_mib` are the running guest's values; UNSET if
     unknown. `saved` is True if the VM is stopped and its next start resumes from saved memory; it
-    is UNSET otherwise, and before SAVED_LEVEL.
+    is UNSET otherwise (always UNSET before SAVED_LEVEL).
 
     `machine` is the running guest's versioned machine type, and `platform` is the CPU baseline that
-    it started with. Both are UNSET if unknown or absent, and before PLATFORM_LEVEL.
+    it started with. Both are UNSET if unknown or absent (always UNSET before PLATFORM_LEVEL).
 
-    `streaming` is True while the root disk reads its image over NBD. It is UNSET otherwise, and
-    always before STREAMING_LEVEL.
+    `streaming` is True while the root disk reads its image over NBD. It is UNSET otherwise (always
+    UNSET before STREAMING_LEVEL).
     """
 
     state: VmState = VmState.CREATING
@@ -71,7 +71,7 @@ class VmReport(Value, frozen=True):
 
 
 class Cloning(Value, frozen=True):
-    """The details of a clone that needs more than a copy of one idle disk file.
+    """The details of a clone of a running VM, of a snapshot, or of a VM with volumes.
 
     `snapshot` is the source's snapshot to copy; '' for the current disks. `volumes` maps the name
     of each copied volume to the name of its source volume.
@@ -85,9 +85,9 @@ class Restoring(Value, frozen=True):
     """A pending restore from `backup` in `store`. The files are staged on the node under `id`.
 
     `revision` is the revision of the VM being replaced; 0 for a new VM. `volumes` are the UUIDs of
-    that VM's volumes that are replaced. `host_is_off` is True if that VM is on another node, and an
-    operator has confirmed that this other host is off. It is UNSET otherwise, and always before
-    INTEGRITY_LEVEL.
+    the volumes being replaced. `host_is_off` is True if the VM being replaced is on another node,
+    and an operator has confirmed that this other host is off. It is UNSET otherwise (always UNSET
+    before INTEGRITY_LEVEL).
     """
 
     id: str
@@ -107,16 +107,17 @@ class VmRecord(Value, frozen=True):
     node reports each of the two separately, so it does not repeat the restart if it crashes in
     between.
 
-    `action` says how a request to run is carried out, if it is not a plain start. Optional fields
-    default to UNSET instead of None. UNSET fields are not encoded, so the state snapshot of an
-    older log keeps its encoding.
+    `action` marks a power request that is not a plain start, such as a snapshot revert. Optional
+    fields default to UNSET instead of None. UNSET fields are not encoded, so replaying the log of
+    an older version yields the same bytes as that version did.
 
     `reboot_revision` is the newest config revision that needs a guest start to take effect; UNSET
     if it equals `config_revision`.
 
     `revert` names the snapshot to restore if `action` is REVERT. It has no meaning once a newer
     power request exists. Like a restart, a revert is two requests. The first puts a marker into the
-    libvirt domain's definition. The second performs the revert, which removes the marker.
+    libvirt domain's definition. The second performs the revert, which removes the marker. After a
+    crash, the marker therefore shows whether the revert is still to be done.
 
     `cdrom_sha256` and `drivers_sha256` identify the images in the two CD-ROM drives. `detaching`
     names volumes that were removed from the spec but that the guest may still hold; no other VM can
@@ -124,16 +125,16 @@ class VmRecord(Value, frozen=True):
 
     The encrypted user-data is in `sealed_user_data`, and `spec.user_data` is empty. Without
     user-data, `sealed_user_data` is UNSET, so that states without secrets keep their encoding and
-    digest. Only logs of 0.1.0 have user-data in the spec; the VM's node encrypts it at the next
-    start.
+    digest. Only logs of version 0.1.0 have user-data in the spec; the VM's node encrypts it when
+    the daemon next starts.
 
     `clone_of` is the UUID of the VM whose disk is being copied, and `cloning` has the details (from
     CLONING_LEVEL on). Both are UNSET once the copy is complete. `restoring` is set only while the
     VM waits for its files from a backup.
 
-    `platform` is the number of the CPU baseline that the guest gets at a start. If it is UNSET, the
-    guest gets the host's CPU. Its machine type is then QEMU's default at the time when the domain
-    is defined.
+    `platform` identifies the CPU baseline (a CPU model and a machine type) that the guest gets at a
+    start. If it is UNSET, the guest gets the host's CPU. Its machine type is then QEMU's default at
+    the time when the domain is defined.
 
     `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
     `moving` is the ID of the migration that controls the VM; the node's worker leaves the VM
@@ -143,16 +144,16 @@ class VmRecord(Value, frozen=True):
     `standbys` are the VM's replicas on other nodes, and `recovery` is its last failover; each is
     UNSET if there is none.
 
-    `disk_damage` lists the disks that failed their check; UNSET if there are none, and before
-    INTEGRITY_LEVEL.
+    `disk_damage` lists the disks that failed their check; UNSET if there are none (always UNSET
+    before INTEGRITY_LEVEL).
 
     `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
     it is disarmed. `failover_ages_ms` are the times of the VM's latest automatic failovers, as
     values of the monotonic counter `ClusterState.age_ms`. `crash` is UNSET unless the guest has
     crashed while `restarts_after_crash` was true.
 
-    `root_location` is where the root disk is, which differs from `spec.pool` until the disk has
-    moved; UNSET for a disk that has always been in the data directory.
+    `root_location` is where the root disk is; UNSET for a disk that has always been in the data
+    directory. After a change of `spec.pool`, the two differ until the disk has moved.
     """
 
     name: str
@@ -206,8 +207,9 @@ class VmRecord(Value, frozen=True):
     def restarts_after_crash(self) -> bool:
         """Whether the node restarts a guest whose process has died.
 
-        When a node's lease ends, the node kills its armed guests whose disks are on a shared pool.
-        If the node regains its lease before those VMs fail over, it must restart the guests.
+        When a node's lease ends, the node fences its armed guests on shared pools by killing them,
+        which looks like a crash. If the node regains its lease before those VMs fail over, it must
+        restart the guests.
         """
         is_killed_by_guard = self.spec.ha is HaMode.RESTART and self.location.is_shared
         return is_killed_by_guard or self.spec.on_crash is OnCrash.RESTART
@@ -344,10 +346,10 @@ class ImageRecord(Value, frozen=True):
     damaged or missing. It is UNSET if there are none, so that states without damage keep their
     encoding. `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is
     UNSET until a holder reports it, and never changes afterwards. `placing` is the requested
-    placement; UNSET if there is none. `source` is UNSET if the image is the imported file itself
-    and no other hash is known. Despite its name, `witnesses` is unrelated to Raft. It lists the
-    first nodes that confirmed `manifest` against their own replica: see
-    `blixard.state.images.witnesses`.
+    placement; UNSET if there is none. `source` has the checksums of the file that was imported; it
+    is UNSET if they would only repeat the image's SHA-256. Despite its name, `witnesses` is
+    unrelated to Raft. It lists the first nodes that confirmed `manifest` against their own replica:
+    see `blixard.state.images.witnesses`.
     """
 
     name: str
@@ -423,10 +425,10 @@ class NodeRecord(Value, frozen=True):
     feature level that it supports; UNSET in records from before level 3. `image_sharing` is False
     if the node neither serves nor fetches images; otherwise UNSET. `silent_since_ms` is when the
     leader recorded the node as unreachable; UNSET while it is reachable. `offer` is the CPU and the
-    machine types that it can provide; UNSET if unknown, and before PLATFORM_LEVEL. `nat_subnet` is
-    the IPv4 subnet of its network nat. `mtus` maps each of the `networks` to its MTU, if the
-    network's bridge existed when the node started. `nat_subnet` and `mtus` are UNSET before
-    ADDRESSES_LEVEL.
+    machine types that it can provide; UNSET if unknown (always UNSET before PLATFORM_LEVEL).
+    `nat_subnet` is the IPv4 subnet of the node's built-in network ``nat``. `mtus` maps each of the
+    `networks` to its MTU, if the network's bridge existed when the node started. `nat_subnet` and
+    `mtus` are UNSET before ADDRESSES_LEVEL.
     """
 
     name: str
@@ -445,7 +447,7 @@ class NodeRecord(Value, frozen=True):
     nat_subnet: str | UnsetType = UNSET
     mtus: dict[str, int] | UnsetType = UNSET
 
-    # Do not add a field. A 16th field would change the MessagePack header of every record, and thus
+    # Do not add a field. Even an UNSET 16th field would lengthen the MessagePack header, and change
     # the encoding of older states. Put new information about a node into one of the existing nested
     # structs.
 

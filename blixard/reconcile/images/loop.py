@@ -1,7 +1,8 @@
 """The control loop for a node's image replicas: fetches wanted replicas, evicts unneeded ones.
 
-The loop wakes on state changes and also periodically, because no event announces an expired time
-limit, a filling disk, or another node's failure to create its replica.
+The loop wakes on state changes and also periodically, because no event announces that a replica has
+been unused for too long, that the disk is filling up, or that another node has not fetched its
+replica.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ FETCH_CONCURRENCY = 2
 
 
 class ImageLoop:
-    """Runs until closed.
+    """Reconciles this node's image replicas in the background, until `close` is called.
 
     :param sweep: removes the stored images that have no record in the cluster state, except those
         that are being imported.
@@ -84,7 +85,7 @@ class ImageLoop:
             self._tasks.append(spawn(work, name="images", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Stop between steps. The daemon's next start resumes partial transfers."""
+        """Cancel the loop and its transfers. The daemon's next start resumes partial transfers."""
         await cancel_all(*self._tasks, *self._fetching.values())
 
     async def _watch_state(self) -> None:
@@ -102,7 +103,7 @@ class ImageLoop:
                 _log.warning("failed to reconcile image replicas", error=str(error))
 
     async def _reconcile(self) -> None:
-        """Record unlisted replicas in the state, evict unneeded ones, and fetch wanted ones."""
+        """Report local replicas that the state lacks, and then evict and fetch replicas."""
         state, node = self._ports.state(), self._ports.node
         if state.level < PLACING_LEVEL:
             return

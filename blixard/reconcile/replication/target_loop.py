@@ -119,8 +119,8 @@ class ReplicationTargetLoop:
             return
 
         async def check_permit() -> None:
-            # Without quorum, use the local state, because the run permit cannot move to another
-            # node until quorum returns.
+            # If no quorum is reachable, use the local state so that replication continues. This
+            # node cannot take the VM over before its state shows the new run permit.
             with suppress(BlixardError):
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)

@@ -23,7 +23,7 @@ from blixard.services.base.image_health import ImageHealthReporter
 
 
 class ClusterSwitch(Protocol):
-    """Switches this node to another cluster. The node then rejects changes and restarts."""
+    """Switches this node to another cluster. The node restarts, and rejects changes until then."""
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Join the cluster at these addresses with an enrolment token; return the new identity."""
@@ -75,9 +75,10 @@ class UiUrls:
 class ClusterPorts:
     """The dependencies of the handlers for membership, joining and certificates.
 
-    `membership` is None if the consensus engine does not manage membership. `incarnation` is a
-    counter from this node's consensus log. It increases each time the cluster is recovered from
-    lost quorum or restored from a backup. `hardware_id` is the setting ``node.hardware_id``.
+    `membership` is None if the consensus engine does not manage membership. `incarnation` is the
+    cluster's generation number, as this node knows it. It increases each time the cluster is
+    recovered from lost quorum or restored from a backup. `hardware_id` is the setting
+    ``node.hardware_id``.
     """
 
     membership: Membership | None

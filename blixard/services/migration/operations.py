@@ -107,7 +107,7 @@ async def list_operations(
 ) -> r.ListOperationsReply:
     """List the operations that match every filter, newest first.
 
-    The VM filter takes the current name of an existing VM. For a deleted VM, it takes the name that
+    To filter by VM, give the VM's current name. For a deleted VM, give the name that
     is recorded in the operation.
     """
     state = ctx.node_ctx.state

@@ -47,7 +47,7 @@ _NEW_VM = {**OWNER, **_SPEC, "power": NEW_POWER}
 _STOP = {**NAME, "timeout_seconds": seconds(STOP_SECONDS_MAX)}
 _SNAPSHOT = {**NAME, "snapshot": VM_NAME}
 _VOLUME = {"name": VM_NAME, "size_mib": VOLUME_SIZE}
-# Only the first message of a stream has a name.
+# Only the first message of a stream names the VM.
 _FIRST_STREAM_ITEM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
 
 
@@ -170,7 +170,7 @@ RPCS = (
         {
             **OWNER,
             "domain": required(
-                "the name of a libvirt domain on the node that Blixard does not manage",
+                "the name of an unmanaged libvirt domain on the node",
                 line(DOMAIN_MAX),
                 minLength=1,
             ),

@@ -136,8 +136,8 @@ def _describe_unresponsive(domain: Any, *, orphaned: bool) -> ForeignDomain:
 def _parse(domain: Any, *, orphaned: bool) -> Element:
     """Parse the persistent definition, resolving storage pool volumes to their files.
 
-    :param orphaned: keep only the root disk. An orphaned domain's volumes are reported separately,
-        and its cloud-init seed is not adopted.
+    :param orphaned: keep only the root disk. An orphaned domain's data disks are reported
+        separately, and its cloud-init seed is not adopted.
     """
     root = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for devices in root.iterfind("devices"):
@@ -151,7 +151,7 @@ def _parse(domain: Any, *, orphaned: bool) -> Element:
 
 def _resolve_pool_volume(connect: Any, disk: Element) -> None:
     for source in disk.iterfind("source"):
-        with suppress(libvirt.libvirtError):  # without its pool, the disk is reported as not a file
+        with suppress(libvirt.libvirtError):  # a disk that stays unresolved prevents adoption
             pool = connect.storagePoolLookupByName(source.get("pool", ""))
             volume = pool.storageVolLookupByName(source.get("volume", ""))
             if volume.info()[0] == libvirt.VIR_STORAGE_VOL_FILE:
