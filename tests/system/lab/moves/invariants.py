@@ -59,7 +59,9 @@ def placement_problems(env: LabEnvironment, *names: str) -> Iterator[str]:
         except BlixardError as error:
             yield str(error)
             continue
-        if vm.status.state is VmState.RUNNING and not vm.status.message:
+        # Tests keep a VM on its node by requiring a label that no node has.
+        is_kept = bool(vm.spec.placement.node_labels) and "lacks the label" in vm.status.message
+        if vm.status.state is VmState.RUNNING and (is_kept or not vm.status.message):
             vms.append(vm)
         else:
             yield f"{name} is shown as {vm.status.state} on {vm.node}: {vm.status.message}"
