@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.image import ImageRules
 from blixard.model.operation import OperationState
 from blixard.model.standby import Protect
-from blixard.model.vm import Power, SnapshotState, VmSpec, WaitCondition
+from blixard.model.vm import Power, SnapshotState, VmSpec, VmState, WaitCondition
 from blixard.model.volume import MIB
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.system.lab.moves.cluster import (
@@ -66,7 +66,8 @@ class StreamingGuest:
 
     def wait_until_counting(self) -> int:
         """Wait for further numbers, and return the highest number that the guest has written."""
-        self.client.wait_vm(self.name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
+        states = {VmState.RUNNING, VmState.MIGRATING}  # a migration may be waiting for the image
+        until(lambda: self.client.vm(self.name).status.state in states, "the VM runs", WAIT_SECONDS)
         before = len(counts(self.console()))
         until(lambda: len(counts(self.console())) > before + 8, "the guest counts", WAIT_SECONDS)
         return max(counts(self.console()))
