@@ -78,9 +78,7 @@ class HeaderParser:
         pending, self._pending = self._pending, {}
         name = pending.get(b"path", b"").decode("utf-8", "surrogateescape") or header.name
         if header.issparse() or any(key.startswith(b"GNU.sparse.") for key in pending):
-            raise refused(
-                f"contains {sanitize(name)} as a sparse member: run tar without --sparse"
-            )
+            raise refused(f"contains {sanitize(name)} as a sparse member: run tar without --sparse")
         size = _parse_decimal(pending[b"size"]) if b"size" in pending else header.size
         if header.isdir() or header.issym() or header.islnk() or header.isdev():
             return Entry(Kind.OTHER, name, 0)

@@ -16,7 +16,11 @@ import structlog
 
 from blixard.hypervisor.contract.backend import Nic
 from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
-from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.hypervisor.libvirt.connection.errors import (
+    RETRY_AFTER_SECONDS,
+    is_no_network,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.networks.host import prepare
 from blixard.hypervisor.libvirt.networks.saved_nics import may_belong_to_tenant
 from blixard.hypervisor.libvirt.pci_addresses import assign_root_port
@@ -233,4 +237,7 @@ def _set_link(running: Any, element: Element, state: str) -> None:
         link = SubElement(element, "link", state="up")
     if link.get("state") != state:
         link.set("state", state)
-        running.updateDeviceFlags(to_xml(element), _LIVE)
+        # A network can be deleted before its last NIC is detached. libvirt cannot change the link
+        # of such a NIC, which is already disconnected because its bridge is gone.
+        with suppress_errors(is_no_network):
+            running.updateDeviceFlags(to_xml(element), _LIVE)

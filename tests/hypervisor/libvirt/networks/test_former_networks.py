@@ -69,6 +69,19 @@ async def test_links_on_configured_networks_are_left_alone(host: LibvirtHost) ->
     assert "down" in virsh("domif-getlink", domain.uuid, B)
 
 
+async def test_nics_leave_a_network_that_has_been_deleted(
+    host: LibvirtHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        "blixard.hypervisor.libvirt.networks.nics.may_belong_to_tenant", lambda nic, table: True
+    )
+    domain = await running(host, host.domain(nics=(NAT, replace(NAT, mac=B))))
+    virsh("net-destroy", host.networks.nat_name)
+    await host.backend.update(await redefine(host, domain, BRIDGED))
+    assert await host.live_nics(domain) == {A: "bridged"}
+    assert "up" in virsh("domif-getlink", domain.uuid, A)
+
+
 async def save_memory(host: LibvirtHost, method: str, *nics: Nic) -> Domain:
     firmware = Firmware.UEFI if method == "UEFI snapshot" else Firmware.BIOS
     domain = await running(host, host.domain(nics=nics, firmware=firmware, memory_mib=128))
