@@ -13,6 +13,7 @@ from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.hypervisor.networks.tools import run
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Firmware
+from tests.hypervisor.contract.test_nics import apply_definition
 from tests.hypervisor.hosts import LibvirtHost, virsh
 from tests.hypervisor.libvirt.networks.test_networks import A, B, running
 
@@ -76,8 +77,9 @@ async def test_nics_leave_a_network_that_has_been_deleted(
         "blixard.hypervisor.libvirt.networks.nics.may_belong_to_tenant", lambda nic, table: True
     )
     domain = await running(host, host.domain(nics=(NAT, replace(NAT, mac=B))))
+    await host.wait_booted(domain)
     virsh("net-destroy", host.networks.nat_name)
-    await host.backend.update(await redefine(host, domain, BRIDGED))
+    await apply_definition(host, replace(domain, revision=domain.revision + 1, nics=(BRIDGED,)))
     assert await host.live_nics(domain) == {A: "bridged"}
     assert "up" in virsh("domif-getlink", domain.uuid, A)
 
