@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from blixard.client import Client
 from blixard.model.vm import WaitCondition
@@ -12,6 +16,8 @@ from tests.support.programs.daemon import ROOT
 STATE = ROOT / ".cache" / "real-host"
 TIMEOUT_SECONDS = 3600
 """The host's CPU is emulated, and this machine may be busy."""
+SAMPLE_SECONDS = 45
+_INTERRUPT_FLAG = 0x200
 
 
 class RealHost:
@@ -55,9 +61,42 @@ def denials(host: RealHost) -> list[str]:
     return [line for line in lines.splitlines() if 'apparmor="DENIED"' in line]
 
 
+def blocked_kernel_stack(registers: str) -> str:
+    """Return the stack pointer if a guest runs kernel code with interrupts disabled, or ''."""
+    found = re.search(r"RSP=(ffff\w+).*RFL=(\w+) .* CPL=0 .* HLT=0", registers, re.DOTALL)
+    return found[1] if found and not int(found[2], 16) & _INTERRUPT_FLAG else ""
+
+
+@contextmanager
+def resetting_after_deadlock(name: str) -> Iterator[None]:
+    """Reset a booting guest whose kernel spins on a lock, which happens on the emulated CPU.
+
+    A timeout would not help, because the host's clock almost stops while the guest spins.
+    """
+    host, done = RealHost(), threading.Event()
+
+    def watch() -> None:
+        stacks: list[str] = []
+        while not done.wait(SAMPLE_SECONDS):
+            registers = host.run(f"virsh qemu-monitor-command {name} --hmp info registers; true")
+            stacks.append(blocked_kernel_stack(registers))
+            if stacks[-1] and stacks[-3:] == [stacks[-1]] * 3:
+                print(host.run(f"virsh reset {name}"))
+                stacks.clear()
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
 def await_guest(client: Client, name: str) -> None:
     conditions = (WaitCondition.RUNNING, WaitCondition.AGENT, WaitCondition.ADDRESS)
-    client.wait_vm(name, conditions, timeout_seconds=900)
+    with resetting_after_deadlock(name):
+        client.wait_vm(name, conditions, timeout_seconds=900)
 
 
 def in_guest(client: Client, name: str, command: str) -> str:

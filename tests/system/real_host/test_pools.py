@@ -39,7 +39,7 @@ def guest(host: RealHost, client: Client, vm: str) -> Iterator[str]:
     client.create_vm(
         VmSpec(name="on-nfs", image="tiny:1", memory_mib=160, pool="nfs"), power=Power.RUNNING
     )
-    client.wait_vm("on-nfs", (WaitCondition.AGENT,), timeout_seconds=SECONDS)
+    await_guest(client, "on-nfs")
     yield "on-nfs"
     host.run("systemctl start nfs-server")
     client.delete_vm("on-nfs", force=True)
