@@ -109,4 +109,4 @@ def test_invalid_settings_do_not_cause_a_restart_loop(host: RealHost) -> None:
         assert set(state.split()) == {"SubState=failed", "ExecMainStatus=78"}
         assert settings in host.run("journalctl --boot --identifier blixardd --priority warning")
     finally:
-        host.run(f"sed -i '$d' {settings} && systemctl start --no-block blixardd")
+        host.run(f"sed -i '$d' {settings} && systemctl start blixardd")
