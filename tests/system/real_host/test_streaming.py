@@ -17,7 +17,13 @@ from blixard.model.errors import BlixardError
 from blixard.model.image import ImageRules, ImageStreaming
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, in_guest
+from tests.support.clusters.real_host import (
+    TIMEOUT_SECONDS,
+    RealHost,
+    denials,
+    in_guest,
+    resetting_after_deadlock,
+)
 from tests.support.programs.daemon import ROOT
 from tests.system.real_host.conftest import GUEST_IMAGE
 from tests.system.real_host.test_stock_debian import assert_confined_on_kvm
@@ -81,7 +87,8 @@ def test_confined_guest_streams_and_switches(host: RealHost, client: Client, nod
     host.run(SLOW_LOOPBACK)
     try:
         uuid = client.create_vm(spec, power=Power.RUNNING, on_node=node).uuid
-        client.wait_vm(NAME, (WaitCondition.AGENT,), timeout_seconds=900)
+        with resetting_after_deadlock(NAME):
+            client.wait_vm(NAME, (WaitCondition.AGENT,), timeout_seconds=900)
         assert client.vm(NAME).status.streaming
         assert_confined_on_kvm(host, NAME)
         in_guest(client, NAME, "echo streamed | dd of=/dev/vda seek=1 conv=fsync")
