@@ -6,6 +6,7 @@ import fcntl
 import hashlib
 import os
 import random
+import shutil
 import struct
 import subprocess
 from collections.abc import Callable, Iterator
@@ -63,6 +64,9 @@ class Disk:
             with pytest.raises(Exception, match=r"cannot save a partially received image"):
                 incoming.close()
         subprocess.run(["umount", self.mounted], check=True)
+        # A mount namespace that another test has just created keeps the failed file system alive,
+        # and mount would reuse that file system for the same file.
+        shutil.copyfile(self.device, self.device.with_name("copy")).replace(self.device)
         self._mount()
 
 
