@@ -13,6 +13,7 @@ from blixard.client.address import Credentials, parse
 from blixard.client.aio import AsyncClient
 from blixard.client.connect import open_wire
 from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import FEATURE_LEVEL, MEMBERS_LEVEL
 from blixard.model.replicated.members import MemberRole
 from blixard.model.tenant import DEFAULT
@@ -152,7 +153,12 @@ async def test_nodes_of_0_3_0_get_peer_ids_during_a_rolling_upgrade(tmp_path: Pa
                 async with AsyncClient(cluster.endpoint("a1")) as agent:
 
                     async def renewed() -> bool:
-                        return (await agent.renew_certificate()).peer_id == peer_id
+                        try:
+                            return (await agent.renew_certificate()).peer_id == peer_id
+                        except BlixardError as error:
+                            if error.code is not Code.FAILED_PRECONDITION:
+                                raise
+                            return False  # the agent cannot reach the voter yet
 
                     await until(renewed)
 
