@@ -242,9 +242,17 @@ def disk_space_blocker(
     disk_space = state.rooms.get(node)
     if disk_space is None:
         return ""
+    needed_mib = _ceil_mib(
+        extra_bytes
+        + pools.copied_share(state, vm, "", migration_bytes)
+        + _remaining_migration_bytes(state, node, vm)
+        + _additional_image_bytes(state, node, vm)
+    )
+    if not needed_mib:
+        # Summing the pending transfers for every new VM would make a bulk creation quadratic.
+        return ""
     reserve_mib = disk_space.disk_mib * state.placement_rules.free_disk_per_mille // 1000
-    extra_bytes += pools.copied_share(state, vm, "", migration_bytes)
-    incoming_mib, needed_mib = _disk_demand_mib(state, node, vm, extra_bytes)
+    incoming_mib = _ceil_mib(_pending_bytes(state, node, vm.uuid))
     free = max(disk_space.free_mib - reserve_mib - incoming_mib, 0)
     if needed_mib <= free:
         return ""
@@ -284,33 +292,38 @@ def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
     )
 
 
-def _disk_demand_mib(
-    state: ClusterState, node: str, vm: VmRecord, extra_bytes: int
-) -> tuple[int, int]:
-    """Return the MiB that `node` is already due to receive, and the extra MiB that `vm` needs.
+def _pending_transfers(
+    state: ClusterState, node: str, except_vm: str
+) -> Iterator[tuple[VmRecord, int]]:
+    """Yield each VM whose files `node` is due to receive, and their bytes without images."""
+    for uuid in state.loads.get(node, node_load.ZERO_LOAD).incoming:
+        if uuid != except_vm and (vm := state.vms.get(uuid)) is not None:
+            yield vm, _remaining_migration_bytes(state, node, vm)
+    for uuid in state.replicas_by_node.get(node, ()):
+        vm = state.vms[uuid]
+        replica = vm.standby_on(node)
+        if uuid != except_vm and replica is not None and not replica.is_whole:
+            yield vm, replica.size_bytes
 
-    An image that several VMs wait for is counted once.
-    """
+
+def _pending_bytes(state: ClusterState, node: str, except_vm: str) -> int:
+    """Return the bytes that `node` is due to receive. An image of several VMs is counted once."""
     images: dict[str, int] = {}
     transfer_bytes = 0
-    for uuid in state.loads.get(node, node_load.ZERO_LOAD).incoming:
-        if uuid != vm.uuid and (other := state.vms.get(uuid)) is not None:
-            images |= _missing_images(state, node, other)
-            transfer_bytes += _remaining_migration_bytes(state, node, other)
-    for uuid in state.replicas_by_node.get(node, ()):
-        other = state.vms[uuid]
-        if (
-            uuid != vm.uuid
-            and (replica := other.standby_on(node)) is not None
-            and not replica.is_whole
-        ):
-            images |= _missing_images(state, node, other)
-            transfer_bytes += replica.size_bytes
-    own = _missing_images(state, node, vm)
-    more = sum(size for sha256, size in own.items() if sha256 not in images)
-    return _ceil_mib(sum(images.values()) + transfer_bytes), _ceil_mib(
-        more + extra_bytes + _remaining_migration_bytes(state, node, vm)
-    )
+    for vm, size_bytes in _pending_transfers(state, node, except_vm):
+        images |= _missing_images(state, node, vm)
+        transfer_bytes += size_bytes
+    return sum(images.values()) + transfer_bytes
+
+
+def _additional_image_bytes(state: ClusterState, node: str, vm: VmRecord) -> int:
+    """Return the size of the VM's images that `node` neither has nor is due to receive."""
+    images = _missing_images(state, node, vm)
+    others = (other for other, _ in _pending_transfers(state, node, vm.uuid))
+    while images and (other := next(others, None)) is not None:
+        for sha256 in _missing_images(state, node, other):
+            images.pop(sha256, None)
+    return sum(images.values())
 
 
 def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:

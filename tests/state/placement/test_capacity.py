@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 from typing import Any
 
 import pytest
@@ -279,6 +280,22 @@ def test_missing_images_need_disk_space() -> None:
         "the disk of node n2 has 76 MiB available: the files of VM d need 128",
         "spec.image",
     )
+
+
+@pytest.mark.parametrize("version", ["1", "2"], ids=["image present", "image arriving"])
+def test_cost_of_a_new_vm_does_not_grow_with_the_vms_being_created(version: str) -> None:
+    def create(name: str) -> c.CreateVm:
+        return c.CreateVm(vm=vm(name, 64, on="n2", version=version, power=Power.STOPPED))
+
+    def function_calls(pending: int) -> int:
+        disk_report = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=4000, free_mib=1300))
+        state = apply_all(empty(), disk_report, proposer="n2")
+        state = apply_all(state, *(create(f"vm{number}") for number in range(pending)))
+        with cProfile.Profile() as profile:
+            apply_all(state, create("last"))
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert function_calls(200) < 1.5 * function_calls(2)
 
 
 def test_files_of_a_migrating_vm_need_disk_space() -> None:
