@@ -41,10 +41,13 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 
 _OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
+_MERGE_NOTE, _ROLLBACK_NOTE, _SNAPSHOT_NOTE = "merge.note", "rollback.note", "snapshots.note"
+_SPLIT_PREFIXES = (_OVERLAY_PREFIX, _CHANGES_PREFIX, _MERGE_NOTE)
 _POOL_ROOT = re.compile(r"blixard-(shared|local)-[0-9a-f]{16}(-.+)?")
 
 
@@ -73,27 +76,38 @@ def is_overlay(path: Path) -> bool:
     return path.name.startswith(_OVERLAY_PREFIX)
 
 
+class _File:
+    """A path in a VM's directory. It is built on access, because most callers need only one."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, files: VmFiles, owner: type[VmFiles]) -> Path:
+        return files.directory / self._name
+
+
 class VmFiles:
     """The paths of one VM's files, which need not exist.
 
     :param disk: the root disk, if it is in a storage pool.
     """
 
+    base_note = _File("base.note")
+    move_note = _File("move.note")
+    streaming_disk = _File("streaming.qcow2")
+    switch_note = _File("switch.note")
+    switch_scratch = _File("switch.scratch")
+    merge_note = _File(_MERGE_NOTE)
+    rollback_note = _File(_ROLLBACK_NOTE)
+    snapshot_note = _File(_SNAPSHOT_NOTE)
+    seed = _File("seed.iso")
+    console_log = _File("console.log")
+    nvram = _File("nvram.fd")
+    tpm_state = _File("tpm.state")
+
     def __init__(self, directory: Path, disk: Path | None = None) -> None:
         self.directory = directory
         self.disk = disk or directory / "root.qcow2"
-        self.base_note = directory / "base.note"
-        self.move_note = directory / "move.note"
-        self.streaming_disk = directory / "streaming.qcow2"
-        self.switch_note = directory / "switch.note"
-        self.switch_scratch = directory / "switch.scratch"
-        self.merge_note = directory / "merge.note"
-        self.rollback_note = directory / "rollback.note"
-        self.snapshot_note = directory / "snapshots.note"
-        self.seed = directory / "seed.iso"
-        self.console_log = directory / "console.log"
-        self.nvram = directory / "nvram.fd"
-        self.tpm_state = directory / "tpm.state"
 
     def overlay(self, disk: Path) -> Path:
         """Return the path of the temporary overlay on a running guest's root disk or volume."""
@@ -109,12 +123,21 @@ class VmFiles:
 
     def split_files(self) -> list[Path]:
         """Return the existing files that `ChangesBackend.merge_changes` removes. Blocks."""
-        prefixes = (_OVERLAY_PREFIX, _CHANGES_PREFIX, self.merge_note.name)
-        return sorted(path for path in self.directory.glob("*") if path.name.startswith(prefixes))
+        names = sorted(self._existing_names())
+        return [self.directory / name for name in names if name.startswith(_SPLIT_PREFIXES)]
 
     def has_migration_files(self) -> bool:
         """Return whether a migration has left unfinished work. Blocks."""
-        return any((self.split_files(), self.rollback_note.exists(), self.snapshot_note.exists()))
+        return any(
+            name.startswith(_SPLIT_PREFIXES) or name in {_ROLLBACK_NOTE, _SNAPSHOT_NOTE}
+            for name in self._existing_names()
+        )
+
+    def _existing_names(self) -> list[str]:
+        try:
+            return os.listdir(self.directory)  # noqa: PTH208 - runs after each change of a VM
+        except (FileNotFoundError, NotADirectoryError):
+            return []
 
     def snapshot_state(self, name: str) -> Path:
         """Return the path of the UEFI variables and the TPM state of a snapshot."""
