@@ -44,9 +44,13 @@ SOURCE_SETTINGS = {
     "cluster.join": "127.0.0.1:8001",
     "cluster.join_token_file": "/var/tmp/source/token",
 }
-# At this rate, the guest boots long before the padding has arrived.
-SLOW_LOOPBACK = "tc qdisc add dev lo root tbf rate 2mbit burst 256kb latency 1s"
-PADDING_MIB = 64
+LIMIT_LOOPBACK = "tc qdisc replace dev lo root tbf rate {mbits}mbit burst 256kb latency 1s"
+BOOT_MBITS = 16
+"""The firmware polls the disk while it loads 18 MB. The host's clock counts instructions, so each
+second of that wait takes about 20 real seconds, and a lower rate makes the test very slow."""
+BOOTED_MBITS = 2
+"""Keeps the padding from arriving while the test examines the streaming guest."""
+PADDING_MIB = 96
 
 
 @pytest.fixture
@@ -84,11 +88,12 @@ def test_confined_guest_streams_and_switches(host: RealHost, client: Client, nod
     spec = VmSpec(
         name=NAME, image=f"{NAME}:1", memory_mib=256, image_streaming=ImageStreaming.ENABLED
     )
-    host.run(SLOW_LOOPBACK)
+    host.run(LIMIT_LOOPBACK.format(mbits=BOOT_MBITS))
     try:
         uuid = client.create_vm(spec, power=Power.RUNNING, on_node=node).uuid
         with resetting_after_deadlock(NAME):
-            client.wait_vm(NAME, (WaitCondition.AGENT,), timeout_seconds=900)
+            client.wait_vm(NAME, (WaitCondition.AGENT,), timeout_seconds=1800)
+        host.run(LIMIT_LOOPBACK.format(mbits=BOOTED_MBITS))
         assert client.vm(NAME).status.streaming
         assert_confined_on_kvm(host, NAME)
         in_guest(client, NAME, "echo streamed | dd of=/dev/vda seek=1 conv=fsync")
