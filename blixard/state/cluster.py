@@ -70,6 +70,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     - `vm_names`: the UUID of each VM by name.
     - `vms_by_node`: the UUIDs of each node's VMs.
+    - `vms_by_volume`: see :mod:`blixard.state.indexes.volumes`.
     - `armed_by_node`: the UUIDs of each node's armed VMs.
     - `replicas_by_node`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
@@ -103,6 +104,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vm_writes: VmWrites = VmWrites()
     vm_names: HashTrieMap[str, str] = HashTrieMap()
     vms_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    vms_by_volume: HashTrieMap[str, tuple[str, ...]] = HashTrieMap()
     armed_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     replicas_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
@@ -219,17 +221,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         users = (vm for vm in self.vms.values() if any(nic.network == name for nic in vm.spec.nics))
         return sorted(users, key=lambda vm: vm.name)
 
-    def vms_by_volume(self) -> dict[str, VmRecord]:
-        """Return the VM that holds each attached or still detaching volume, by volume name."""
-        by_volume = {disk.volume: vm for vm in self.vms.values() for disk in vm.spec.disks}
-        for vm in self.vms.values():
-            if vm.detaching is not msgspec.UNSET:
-                by_volume |= dict.fromkeys(vm.detaching, vm)
-        return by_volume
-
     def vm_by_volume(self, name: str) -> VmRecord | None:
         """Return the VM that the volume is attached to or still detaching from."""
-        return self.vms_by_volume().get(name)
+        uuids = self.vms_by_volume.get(name)
+        return None if uuids is None else self.vms.get(uuids[0])
 
     def volumes_sorted(self) -> list[VolumeRecord]:
         """Return all volumes, sorted by name."""

@@ -333,8 +333,10 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
 
 def volume_awaits_replica(state: ClusterState, node: str, volume: str) -> bool:
     """Return whether a volume on the node gets its file from a replica, in a failover."""
-    waiting = (vm for vm in state.vms_on(node) if vm.recovering)
-    return any(disk.volume == volume for vm in waiting for disk in vm.spec.disks)
+    vm = state.vm_by_volume(volume)
+    if vm is None or vm.node != node or not vm.recovering:
+        return False
+    return any(disk.volume == volume for disk in vm.spec.disks)
 
 
 def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[str, ...]:

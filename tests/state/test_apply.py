@@ -434,7 +434,7 @@ def test_snapshot_holds_every_table() -> None:
             "groups",
             "memory_usage",
         ),
-        *("armed_by_node", "replicas_by_node", "result_order", "vm_writes"),
+        *("armed_by_node", "vms_by_volume", "replicas_by_node", "result_order", "vm_writes"),
     }
     assert tables - stored == indexes
     assert stored - tables == {"format"}

@@ -56,7 +56,6 @@ def resolve_media(
     """
     if record is not None:
         _check_replica_kept(record, spec)
-    attached_vms = state.vms_by_volume() if spec.disks else {}
     disks, created = [], []
     for position, disk in enumerate(spec.disks):
         field = f"spec.disks[{position}]"
@@ -71,7 +70,7 @@ def resolve_media(
             volume = _new_volume(state, disk.volume, disk.size_mib, node, spec.pool)
             created.append(volume)
         else:
-            attached_vm = attached_vms.get(disk.volume)
+            attached_vm = state.vm_by_volume(disk.volume)
             _check_attachable(
                 state,
                 volume,

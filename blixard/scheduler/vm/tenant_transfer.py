@@ -13,6 +13,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
+from blixard.state.indexes.volumes import held_volumes
 from blixard.state.vm import tenant_transfer
 
 
@@ -33,8 +34,7 @@ def describe_transfer(
     """
     if reason := level_blocker(state, c.TEAMS_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
-    held = {disk.volume for disk in record.spec.disks}
-    held |= set(() if record.detaching is UNSET else record.detaching)
+    held = held_volumes(record)
     detaching = tuple(sorted(held - {disk.volume for disk in new_media.spec.disks}))
     disc = new_media.cdrom_sha256 or UNSET
     vm = replace(record, spec=new_media.spec, cdrom_sha256=disc, detaching=detaching or UNSET)

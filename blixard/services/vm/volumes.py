@@ -118,8 +118,7 @@ class VolumeService:
     ) -> r.ListVolumesReply:
         """List the volumes that match every filter, sorted by name."""
         state = ctx.node_ctx.state
-        vms_by_volume = state.vms_by_volume()
-        all_volumes = (views.volume(v, vms_by_volume.get(v.name)) for v in state.volumes_sorted())
+        all_volumes = (views.volume(v, state.vm_by_volume(v.name)) for v in state.volumes_sorted())
         matching = (
             volume
             for volume in all_volumes

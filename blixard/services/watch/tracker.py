@@ -203,6 +203,6 @@ class Tracker:
     def _update_volumes(self, old: ClusterState) -> Iterator[None]:
         state, references = self._state, self._references
         for name in {*references.changed_volumes, *changed_keys(old.volumes, state.volumes)}:
-            volume, vm = state.volumes.get(name), references.vm_by_volume.get(name)
+            volume, vm = state.volumes.get(name), state.vm_by_volume(name)
             self._put(WatchKind.VOLUMES, name, volume and views.volume(volume, vm))
             yield

@@ -1,4 +1,4 @@
-"""Counts the VMs that refer to each node, image and volume.
+"""Counts the VMs that refer to each node and image, and tracks the volumes of changed VMs.
 
 The API views of nodes, images and volumes show these references. Counting them incrementally avoids
 a scan of all VMs after each change.
@@ -11,6 +11,7 @@ from collections import Counter
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
+from blixard.state.indexes.volumes import held_volumes
 
 
 class VmReferences:
@@ -23,7 +24,6 @@ class VmReferences:
     def __init__(self) -> None:
         self.vm_count = 0
         self.vms_by_node: Counter[str] = Counter()
-        self.vm_by_volume: dict[str, VmRecord] = {}
         self.changed_nodes: set[str] = set()
         self.changed_contents: set[str] = set()
         self.changed_volumes: set[str] = set()
@@ -36,16 +36,8 @@ class VmReferences:
             self.changed_contents.update(sha256 for _, sha256 in (*old_images, *new_images))
         if old is not None:
             self._count(old, old_images, -1)
-            for name in _volumes(old):
-                # The volume may already be recorded for the VM to which it has moved.
-                if self.vm_by_volume.get(name) is old:
-                    del self.vm_by_volume[name]
-                self.changed_volumes.add(name)
         if new is not None:
             self._count(new, new_images, 1)
-            for name in _volumes(new):
-                self.vm_by_volume[name] = new
-                self.changed_volumes.add(name)
 
     def clear_changes(self) -> None:
         """Forget which nodes, images and volumes were affected."""
@@ -72,10 +64,7 @@ class VmReferences:
         self.vm_count += step
         self.vms_by_node[vm.node] += step
         self.changed_nodes.add(vm.node)
+        self.changed_volumes.update(held_volumes(vm))
         self._vms_by_images[images] += step
         if not self._vms_by_images[images]:
             del self._vms_by_images[images]
-
-
-def _volumes(vm: VmRecord) -> list[str]:
-    return [*(disk.volume for disk in vm.spec.disks), *(vm.detaching or ())]

@@ -13,6 +13,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes import addresses as address_index
 from blixard.state.indexes import affinity_groups, macs, node_load, node_usage, vms_by_node
 from blixard.state.indexes import replicas as replica_index
+from blixard.state.indexes import volumes as volume_index
 
 
 def put(state: ClusterState, vm: VmRecord) -> ClusterState:
@@ -40,6 +41,8 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         changed["vms_by_node"] = vms_by_node.with_vm(
             vms_by_node.without_vm(state.vms_by_node, old), vm
         )
+    if vm.spec.disks != old.spec.disks or vm.detaching != old.detaching:
+        changed["vms_by_volume"] = volume_index.update_index(state.vms_by_volume, vm.uuid, old, vm)
     if vm.armed_epoch is not UNSET or old.armed_epoch is not UNSET:
         changed["armed_by_node"] = _armed_index(state, old, vm)
     if vm.standbys is not old.standbys:
@@ -100,6 +103,7 @@ def _insert(state: ClusterState, vm: VmRecord) -> ClusterState:
         vm_writes=state.vm_writes.with_write(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.insert(vm.name, vm.uuid),
         vms_by_node=vms_by_node.with_vm(state.vms_by_node, vm),
+        vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, None, vm),
         armed_by_node=_armed_index(state, None, vm),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, None, vm),
         macs=macs.update_index(state.macs, vm.uuid, (), vm.spec.nics),
@@ -119,6 +123,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         vm_writes=state.vm_writes.with_write(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.remove(vm.name),
         vms_by_node=vms_by_node.without_vm(state.vms_by_node, vm),
+        vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, vm, None),
         armed_by_node=_armed_index(state, vm, None),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, vm, None),
         macs=macs.update_index(state.macs, vm.uuid, vm.spec.nics, ()),
@@ -139,6 +144,7 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         vms=HashTrieMap(table),
         vm_names=HashTrieMap({vm.name: vm.uuid for vm in table.values()}),
         vms_by_node=vms_by_node.build_index(table.values()),
+        vms_by_volume=volume_index.build_index(table.values()),
         armed_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.is_armed),
         replicas_by_node=replica_index.build_index(table.values()),
         macs=macs.build_index(table.values()),

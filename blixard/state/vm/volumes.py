@@ -13,6 +13,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.cluster import ClusterState
+from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker
 from blixard.state.tables import vms as vm_table
@@ -117,9 +118,8 @@ def attach_volumes(
         return state, new
     for volume in new_volumes:
         state = _insert(state, replace(volume, tenant=new.tenant), "spec.disks")
-    attached_vms = state.vms_by_volume()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
-        volume = _require_attachable(state, disk.volume, new, attached_vms.get(disk.volume))
+        volume = _require_attachable(state, disk.volume, new, state.vm_by_volume(disk.volume))
         # A volume on a shared pool is reassigned to the node of the VM that attaches the volume.
         if volume.node != new.node:
             volume = replace(volume, node=new.node, revision=volume.revision + 1)
@@ -172,9 +172,7 @@ def _require_attachable(
 def _with_detaching(old: VmRecord | None, new: VmRecord) -> VmRecord:
     if old is None:
         return new
-    before = {disk.volume for disk in old.spec.disks}
-    before |= set(() if old.detaching is UNSET else old.detaching)
-    leaving = tuple(sorted(before - {disk.volume for disk in new.spec.disks}))
+    leaving = tuple(sorted(held_volumes(old) - {disk.volume for disk in new.spec.disks}))
     return replace(new, detaching=leaving or UNSET)
 
 

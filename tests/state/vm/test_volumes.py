@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import trace
 from typing import Any
 
 import pytest
@@ -17,6 +19,7 @@ from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 
 SHA, DISC = "ab" * 32, "cd" * 32
 DATA = VolumeRecord(name="data", uuid="v1", node="n1", size_mib=8)
@@ -150,6 +153,35 @@ def test_detached_volume_stays_reserved_until_the_node_releases_it() -> None:
     free = run(state, c.ReleaseVolumes(uuid="u-web1", config_revision=2))
     assert free.vms["u-web1"].detaching is UNSET
     assert run(free, delete).volumes["data"].state is VolumeState.DELETING
+
+
+def test_volume_index_follows_the_vm_and_is_rebuilt_from_a_snapshot() -> None:
+    def holder(state: ClusterState) -> str | None:
+        assert codec.decode(codec.encode(state)).vms_by_volume == state.vms_by_volume
+        record = state.vm_by_volume("data")
+        return None if record is None else record.name
+
+    state = attached()
+    assert (holder(BASE), holder(state)) == (None, "web1")
+    assert holder(vm_table.remove(state, state.vms["u-web1"])) is None
+    detaching = run(state, change(state))
+    assert holder(detaching) == "web1"
+    released = run(detaching, c.ReleaseVolumes(uuid="u-web1", config_revision=2))
+    assert holder(released) is None
+    assert holder(run(released, change(released, DiskSpec(volume="data", size_mib=8)))) == "web1"
+
+
+def test_attaching_a_volume_does_not_scan_the_other_vms() -> None:
+    def executed_lines(others: int) -> int:
+        state = run(BASE, *(c.CreateVm(vm=vm(f"vm{number}")) for number in range(others)))
+        tracer, previous = trace.Trace(count=True, trace=False), sys.gettrace()
+        try:
+            tracer.runfunc(attached, state)
+        finally:
+            sys.settrace(previous)
+        return sum(tracer.results().counts.values())
+
+    assert executed_lines(300) < 1.2 * executed_lines(2)
 
 
 def test_volume_and_disk_sizes_stay_equal() -> None:
