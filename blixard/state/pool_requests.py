@@ -20,7 +20,9 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     match body:
         case c.CreateVm() | c.ImportVm() | c.ChangeVm():
             vm = after.vms.get(body.uuid if isinstance(body, c.ChangeVm) else body.vm.uuid)
-            changed, field = [] if vm is None else disks.disks_of(after, vm), "spec.pool"
+            if vm is None or not (vm.spec.pool or vm.root_location or vm.spec.disks):
+                return  # The VM's only disk stays in the data directory.
+            changed, field = disks.disks_of(after, vm), "spec.pool"
         case c.CreateVolume() | c.ChangeVolume():
             name = body.name if isinstance(body, c.ChangeVolume) else body.volume.name
             vm = after.vm_by_volume(name) if after.pools else None

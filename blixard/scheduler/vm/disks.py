@@ -79,7 +79,8 @@ def resolve_media(
                 f"{field}.volume",
             )
         disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
-    spec = replace(spec, disks=tuple(disks))
+    if disks:
+        spec = replace(spec, disks=tuple(disks))
     spec, cdrom = _resolve_disc(state, spec, record, node, tenant, "cdrom")
     spec, drivers = _resolve_disc(state, spec, record, node, tenant, "drivers")
     return ResolvedMedia(spec, tuple(created), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
@@ -181,7 +182,7 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
     The next replication would remove the volume from the replica, and the replica holds the only
     intact copy of that volume.
     """
-    if not (record.has_copy and spec.protect.copies):
+    if not (spec.protect.copies and record.has_copy):
         return
     attached = {"", *(disk.volume for disk in spec.disks)}
     for damage in known_damage(record):

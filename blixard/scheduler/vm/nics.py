@@ -78,6 +78,8 @@ def check_nics(
     :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.
     """
     current = () if record is None else record.spec.nics
+    if nics == current:
+        return
     _check_forwards(state, current, nics)
     for position, nic in enumerate(nics):
         if nic in current:

@@ -233,10 +233,10 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         path_warnings = check_replication(state, record.node, spec.protect.copies)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
-    power_change = _power_change(record, desired)
+    current_power = effective_power(record)
+    power_change = _power_change(record, current_power, desired)
     if power_change is not None and record.reverting_to is not None:
         raise revert_pending_error(record, record.reverting_to.snapshot)
-    current_power = effective_power(record)
     power_before = (
         record.power if power_change is _STOP and _is_unexpectedly_off(record) else current_power
     )
@@ -368,12 +368,13 @@ def effective_power(record: VmRecord) -> Power:
     return Power.STOPPED
 
 
-def _power_change(record: VmRecord, desired: DesiredVm) -> _PowerChange | None:
+def _power_change(
+    record: VmRecord, current_power: Power, desired: DesiredVm
+) -> _PowerChange | None:
     """Return the power change that the request needs, or None.
 
     :raises BlixardError: FAILED_PRECONDITION if the action needs a guest that is on.
     """
-    current_power = effective_power(record)
     if desired.action is PowerAction.RESET:
         return _reset_change(record)
     if desired.action is PowerAction.RESUME:
@@ -389,7 +390,7 @@ def _power_change(record: VmRecord, desired: DesiredVm) -> _PowerChange | None:
     if desired.state is DesiredState.STARTED:
         return {Power.STOPPED: _START, Power.PAUSED: _START_PAUSED}.get(current_power)
     if desired.state is DesiredState.STOPPED:
-        escalates = record.state is VmState.STOPPING and desired.force and not record.stop_force
+        escalates = desired.force and not record.stop_force and record.state is VmState.STOPPING
         is_unknown = record.state is VmState.UNKNOWN
         return (
             _STOP

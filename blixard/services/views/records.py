@@ -40,6 +40,11 @@ from blixard.state.replication import split_brains
 from blixard.state.vm import crashes, disk_damage
 
 _EMPTY = VmSpec()
+_OMITTED_VALUES = {name: BY_NAME[name].default for name in (*hardware.FIELDS, *quiesce.FIELDS)} | {
+    name: getattr(_EMPTY, name)
+    for name in (*ha.FIELDS, "image_streaming", "pool", *io_limits.FIELDS)
+}
+"""A diff omits each of these fields while the field has this value."""
 _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
 
@@ -187,10 +192,7 @@ def _spec_entry(name: str, value: Any) -> str:
         return dump({name: list(value)}) if value else ""
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""
-    elif (name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default) or (
-        name in (*ha.FIELDS, "image_streaming", "pool", *io_limits.FIELDS)
-        and value == getattr(_EMPTY, name)
-    ):
+    elif name in _OMITTED_VALUES and value == _OMITTED_VALUES[name]:
         return ""
     return _yaml_entry(name, value)
 
