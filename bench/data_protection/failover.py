@@ -39,6 +39,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
         with ha_cluster("bench-failover") as cluster:
             versions = {"hypervisor": cluster.client.nodes().nodes[0].hypervisor}
             for case in (case for case in CASES[:-1] if case in cases):
+                cluster.reset()  # A BMC can be verified only while its host is on.
                 with emulated_bmc(cluster, VICTIM) if case == "bmc" else nullcontext():
                     for leader in leaders:
                         taken = _fail_over(cluster, GUESTS if case == "many" else 1, leader)
