@@ -50,7 +50,8 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
                 targets += _outage(cluster, 60 if quick else OUTAGE_SECONDS)
     except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
         raise CannotMeasure(str(error)) from error
-    results |= {f"{case}_seconds_all": found for case, found in seconds.items()}
+    for case, rounds in seconds.items():
+        results |= {f"{case}_seconds_max": max(rounds), f"{case}_seconds_all": rounds}
     return Report(
         name="failover",
         runs=len(leaders),
