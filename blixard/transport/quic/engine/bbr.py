@@ -43,6 +43,14 @@ _BURST_DATAGRAMS_MIN = 10
 _CATCH_UP_SECONDS = 0.01
 """If a timer fires late, the pacer sends extra data to make up for at most this much delay."""
 
+_PAUSE_SECONDS_MAX = 0.25
+"""The longest pause of the pacer.
+
+One round with heavy loss or a stalled process can cut the bandwidth estimate to a few packets per
+second. A pause also holds back keepalive pings, so a long pause would end the connection with an
+idle timeout. The congestion window still limits the sender on a path that is really that slow.
+"""
+
 
 class _Mode(Enum):
     STARTUP = 0
@@ -226,6 +234,8 @@ class Bbr(QuicCongestionControl):
             return None
         # Wait for half a burst, so that several packets go out in one write.
         self._pacing_limited = True
+        budget_min = burst / 2 - _PAUSE_SECONDS_MAX * self._pacing_rate
+        self._pacing_budget = max(self._pacing_budget, budget_min)
         self._resumes_at = now + (burst / 2 - self._pacing_budget) / self._pacing_rate
         return self._resumes_at
 

@@ -11,6 +11,7 @@ from aioquic.quic.packet import QuicPacketType
 from aioquic.quic.packet_builder import QuicSentPacket
 from aioquic.tls import Epoch
 
+from blixard.transport.quic.engine import Settings
 from blixard.transport.quic.engine.bbr import Bbr
 
 DATAGRAM = 1452
@@ -25,6 +26,19 @@ class Link:
     delay: float
     queue: int
     loss: float = 0.0
+
+
+def sent_packet(number: int, now: float, size: int = DATAGRAM) -> QuicSentPacket:
+    return QuicSentPacket(
+        epoch=Epoch.ONE_RTT,
+        in_flight=True,
+        is_ack_eliciting=True,
+        is_crypto_packet=False,
+        packet_number=number,
+        packet_type=QuicPacketType.ONE_RTT,
+        sent_time=now,
+        sent_bytes=size,
+    )
 
 
 def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
@@ -54,16 +68,7 @@ def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
                 control.bytes_in_flight + DATAGRAM <= control.congestion_window
                 and control.next_send_time(now) is None
             ):
-                packet = QuicSentPacket(
-                    epoch=Epoch.ONE_RTT,
-                    in_flight=True,
-                    is_ack_eliciting=True,
-                    is_crypto_packet=False,
-                    packet_number=number,
-                    packet_type=QuicPacketType.ONE_RTT,
-                    sent_time=now,
-                    sent_bytes=DATAGRAM,
-                )
+                packet = sent_packet(number, now)
                 number += 1
                 control.update_after_send(now)
                 control.on_packet_sent(packet=packet)
@@ -92,3 +97,23 @@ def test_two_flows_share_the_link() -> None:
     rates = send_for(12, Link(2 * MB, 0.02, 80_000), flows=2)
     assert sum(rates) > 0.8 * 2 * MB
     assert min(rates) > 0.25 * sum(rates)
+
+
+@pytest.mark.parametrize("size", [DATAGRAM, Settings().datagram_bytes])
+def test_low_bandwidth_estimate_does_not_hold_back_the_keepalive(size: int) -> None:
+    """Each round delivers one packet in two seconds, as on a stalled host with a lossy path."""
+    control, now = Bbr(max_datagram_size=DATAGRAM), 0.0
+    control.on_rtt_measurement(now=now, rtt=0.02)
+    for number in range(8):
+        packet = sent_packet(number, now)
+        control.on_packet_sent(packet=packet)
+        now += 2
+        control.on_packet_acked(now=now, packet=packet)
+    pauses = []
+    for number in range(8, 40):
+        ready_at = now
+        while (resumes_at := control.next_send_time(now)) is not None:
+            now = resumes_at
+        pauses.append(now - ready_at)
+        control.on_packet_sent(packet=sent_packet(number, now, size))
+    assert 0 < max(pauses) < Settings().ping_seconds / 2

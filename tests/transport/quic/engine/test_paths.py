@@ -60,7 +60,8 @@ async def test_all_bytes_arrive_in_order(path: LinkConditions, seed: int) -> Non
         for reader in readers:
             reader.stream.write(sent, end=True)
         for reader in readers:
-            await reader.until(lambda state: state.ended)
+            await reader.until(lambda state: state.ended or state.code is not None)
+            assert reader.code is None, await connection.wait_closed()
             assert bytes(reader.data) == sent
 
 
