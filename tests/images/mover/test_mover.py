@@ -270,14 +270,15 @@ async def test_peer_that_sends_oversized_messages_is_dropped(
             sha256=image.sha256,
             size_bytes=image.size_bytes,
             holders=("bad", "n1"),
-            max_bytes_per_second=8 << 20,
         )
-        problems = {
-            source.problem
-            for step in await _fetch_steps(hosts[1], order)
-            for source in step.sources
-        }
-    assert any(problem in text for text in problems)
+        # The rate limit keeps the fetch running until the bad peer has had its turn.
+        slow = replace(order, max_bytes_per_second=128 << 10)
+        async with aclosing(hosts[1].mover.fetch(slow)) as steps:
+            while not any(problem in source.problem for source in (await anext(steps)).sources):
+                pass
+        await hosts[1].mover.cancel(image.sha256)
+        last = (await _fetch_steps(hosts[1], order))[-1]
+    assert last.done_bytes == image.size_bytes
 
 
 @pytest.mark.slow
