@@ -242,13 +242,18 @@ class Link:
 
     def _on_timer(self) -> None:
         now = self._loop.time()
-        self._timer = None
         if now - self._timer_at > _STALL_SECONDS:
             # The process was stalled. Wait briefly so that queued datagrams are read first.
-            # Otherwise the connection could time out although the peer has responded.
+            # Otherwise the connection could time out although the peer has responded. Wait only
+            # once: on an overloaded host every timer is late, and nothing would be retransmitted.
             self._timer_at = now + _CATCH_UP_SECONDS
-            self._timer = self._loop.call_at(self._timer_at, self._on_timer)
-            return
+            self._timer = self._loop.call_at(self._timer_at, self._handle_timer)
+        else:
+            self._handle_timer()
+
+    def _handle_timer(self) -> None:
+        now = self._loop.time()
+        self._timer = None
         due = self._core.get_timer()
         if due is not None and now >= due:
             self._core.handle_timer(now)

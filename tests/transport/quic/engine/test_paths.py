@@ -15,7 +15,7 @@ import uvloop
 
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
-from blixard.transport.quic.engine import QuicEngine, Settings
+from blixard.transport.quic.engine import QuicEngine, Settings, link
 from blixard.transport.quic.ports import Connection, PeerAddress
 from tests.support.network.udp_relay import LinkConditions, UdpRelay
 from tests.support.security.member_certificates import authority
@@ -98,6 +98,20 @@ async def test_idle_timeout_ends_a_connection_on_both_sides() -> None:
         with pytest.raises(BlixardError) as caught:
             connection.open(reader)
         assert caught.value.code is Code.UNAVAILABLE
+
+
+async def test_lost_data_is_sent_again_although_every_timer_is_late(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with serving() as server, calling() as engine, UdpRelay(server.port) as relay:
+        reader = open_stream(await connect_through(relay, engine))
+        monkeypatch.setattr(link, "_STALL_SECONDS", -1.0)  # as on an overloaded host
+        relay.drop_all = True
+        reader.stream.write(b"hello", end=True)
+        await asyncio.sleep(0.3)  # the length of the outage
+        relay.drop_all = False
+        await reader.until(lambda state: state.ended)
+        assert reader.data == b"hello"
 
 
 def serve(credentials: NodeCredentials, port_pipe: Pipe) -> None:
