@@ -37,9 +37,10 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabEnvironment]:
         yield created
 
 
+@pytest.mark.parametrize("onto_replica", [True, False], ids=["onto-replica", "full-copy"])
 @pytest.mark.parametrize(("node", "debian"), [("node1", "13"), ("node2", "12")])
 def test_the_next_replica_and_backup_are_incremental_and_correct(
-    env: LabEnvironment, node: str, debian: str
+    env: LabEnvironment, node: str, debian: str, onto_replica: bool
 ) -> None:
     assert env.hosts[node].path("/etc/debian_version").read_text().startswith(debian)
     vm, client = (
@@ -53,13 +54,21 @@ def test_the_next_replica_and_backup_are_incremental_and_correct(
         replica_node, replica_files = vm.replica_host.name, vm.replica_files()
         vm.write(2)
 
+        if not onto_replica:
+            client.cordon_node(replica_node)  # A drain prefers the node that has the replica.
         drain = client.drain_node(node).operation
         assert drain is not None
         ended = client.wait_operation(drain.id, timeout_seconds=SECONDS)
         assert ended.state is OperationState.COMPLETED, ended.message
         (migration,) = (found for found in client.operations(vm=vm.name) if not found.steps)
         assert migration.way is MigrationWay.LIVE
-        assert vm.host.name not in {node, replica_node}
+        if onto_replica:
+            assert vm.host.name == replica_node
+            assert migration.replica is not None and migration.replica.used, migration.replica
+            vm.until(vm.replica_files, "the disks on the source become the replica")
+            replica_node, replica_files = node, vm.replica_files()
+        else:
+            assert vm.host.name not in {node, replica_node}
         print(f"Debian {debian}: {migration}")
 
         vm.write(2)
@@ -74,4 +83,5 @@ def test_the_next_replica_and_backup_are_incremental_and_correct(
         assert (vm.replica_host.name, vm.replica_files()) == (replica_node, replica_files)
     finally:
         vm.remove()
-        client.uncordon_node(node)
+        for name in env.hosts:
+            client.uncordon_node(name)
