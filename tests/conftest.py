@@ -28,6 +28,8 @@ sys.dont_write_bytecode = False
 TEARDOWN_SECONDS = 180
 STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
 """Fixtures that start blixardd, blixard or Ansible, which costs a second or more each time."""
+IN_EVERY_SAMPLE = "tests/packaging/test_constraints.py"
+"""Each Python version has its own constraints file, so no other run covers this test."""
 
 
 def pytest_configure() -> None:
@@ -127,7 +129,7 @@ def _sampled(path: Path, config: pytest.Config) -> bool:
     """
     share, _, text = (config.getoption("--sample") or "1").partition("/")
     drawn = hashlib.sha256(f"{text} {os.path.relpath(path, config.rootpath)}".encode()).digest()
-    return int.from_bytes(drawn) % int(share) == 0
+    return int.from_bytes(drawn) % int(share) == 0 or path.match(IN_EVERY_SAMPLE)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
