@@ -23,6 +23,7 @@ from blixard.hypervisor.contract.migration import (
 )
 from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.hypervisor.libvirt.domain import unresponsive
+from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 from blixard.model.errors import BlixardError
 from tests.hypervisor.hosts import BASE_BYTES, LibvirtHost
 from tests.hypervisor.libvirt.migration.test_live import ENDLESS, busy_boot_sector, running, state
@@ -32,6 +33,7 @@ from tests.hypervisor.migration_hosts import (
     ignore_progress,
     open_pair,
 )
+from tests.support.vm.guard import wait_until
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
 pytestmark = pytest.mark.libvirt
@@ -52,6 +54,8 @@ async def pair(
 def stopped(pid: int) -> Iterator[None]:
     os.kill(pid, signal.SIGSTOP)
     try:
+        # kill() returns at once, but the process stops only when the kernel next schedules it.
+        wait_until(lambda: is_stopped_by_signal(pid))
         yield
     finally:
         with suppress(ProcessLookupError):
