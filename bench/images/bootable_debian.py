@@ -23,6 +23,10 @@ LABEL linux
   INITRD /initrd
   APPEND root=/dev/vda2 rw console=ttyS0 quiet no_timer_check
 """
+# systemd waits only 90 s for udev to report the serial port, and then starts no login prompt.
+# Six emulated guests on a busy host can take longer than that.
+_SERIAL_PORT_DROP_IN = "etc/systemd/system/dev-ttyS0.device.d/timeout.conf"
+_NO_TIMEOUT = "[Unit]\nJobRunningTimeoutSec=infinity\n"
 _INSTALL_BOOT_LOADER = f"""
 mformat -i /disk@@1M -T {BOOT_MIB * MIB // SECTOR} -h 255 -s 63 -H {MIB // SECTOR} ::
 mcopy -i /disk@@1M /boot/vmlinuz-* ::/vmlinuz
@@ -43,6 +47,8 @@ def build_image(directory: Path, progress: Progress) -> Path:
     if image.exists():
         return image
     root = install_debian(directory, progress, extra_packages=_BOOT_PACKAGES)
+    (root / _SERIAL_PORT_DROP_IN).parent.mkdir(parents=True)
+    (root / _SERIAL_PORT_DROP_IN).write_text(_NO_TIMEOUT)
     _make_boot_partition(directory, root).rename(disk)
     files = (path for path in root.rglob("*") if not path.is_symlink() and path.is_file())
     used_bytes = sum(path.stat().st_blocks * SECTOR for path in (disk, *files))
