@@ -29,7 +29,7 @@ TEARDOWN_SECONDS = 180
 STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
 """Fixtures that start blixardd, blixard or Ansible, which costs a second or more each time."""
 IN_EVERY_SAMPLE = "tests/packaging/test_constraints.py"
-"""Each Python version has its own constraints file, so no other run covers this test."""
+"""--sample always selects this file, because each Python version has its own pinned packages."""
 
 
 def pytest_configure() -> None:

@@ -23,8 +23,8 @@ LABEL linux
   INITRD /initrd
   APPEND root=/dev/vda2 rw console=ttyS0 quiet no_timer_check
 """
-# systemd waits only 90 s for udev to report the serial port, and then starts no login prompt.
-# Six emulated guests on a busy host can take longer than that.
+# By default, systemd starts no login prompt unless udev reports the serial port within 90 s.
+# An emulated guest on a busy host can take longer, so the image disables this timeout.
 _SERIAL_PORT_DROP_IN = "etc/systemd/system/dev-ttyS0.device.d/timeout.conf"
 _NO_TIMEOUT = "[Unit]\nJobRunningTimeoutSec=infinity\n"
 _INSTALL_BOOT_LOADER = f"""
