@@ -40,7 +40,8 @@ class Verifier:
 
     def find_damage(self, body: ManifestBody) -> str:
         """Return a description of a backup's damage, or '' if it is intact."""
-        # Do not stop at the first error, so that all damaged packs get marked.
+        # Reading a corrupt chunk marks its file as damaged. `any` would stop at the first error, so
+        # `sum` is used to get all damaged files marked.
         damaged = [
             description
             for description, content in body.contents()

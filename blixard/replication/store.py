@@ -63,7 +63,7 @@ class ReplicaStore:
     A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
     stay until an intact source replaces them: they may be the last copy of the VM's data.
 
-    :param image_path: maps an image's SHA-256 to its file. A root disk needs its base image there.
+    :param image_path: returns the path of a root disk's base image, given the image's SHA-256.
     """
 
     def __init__(self, layout: Layout, backend: Backend, image_path: Callable[[str], Path]) -> None:
@@ -82,7 +82,7 @@ class ReplicaStore:
     ) -> AsyncIterator[Replica]:
         """Lock a VM's replica for the duration of the block. The replica is not loaded yet.
 
-        :param interrupt: called when another user wants the replica.
+        :param interrupt: called when another task requests the lock. It should end the block early.
         """
         self._interrupts.get(uuid, _do_nothing)()
         async with self._locks.setdefault(uuid, asyncio.Lock()):
@@ -175,7 +175,10 @@ class ReplicaStore:
             return await in_thread(replica.size_bytes)
 
     async def unshare(self, uuid: str) -> None:
-        """Replace a replica's hard links to the VM's disks with copies, so the disks may change."""
+        """Replace the hard links that `create_from_disks` made with copies.
+
+        Afterwards the original disk files can be written without changing the replica.
+        """
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica:
                 await self.load(replica)
@@ -267,8 +270,9 @@ class ReplicaStore:
         The replica is verified first. A replica that is marked as damaged is still promoted if it
         passes, because the read error that caused the mark may have been transient. Everything is
         durable on return. The call is idempotent, so repeat it after a crash or an error.
-        Afterwards a sender can write the replica only if its run permit is newer than the permit in
-        `vm`.
+
+        The promotion also fences the VM's previous node: this store accepts new replication data
+        for the VM only with a permit epoch above `vm.permit_epoch`.
 
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.

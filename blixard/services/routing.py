@@ -79,7 +79,10 @@ class Router:
         self.metrics_text = pipeline.metrics_text
 
     async def unary(self, call: Call) -> Value:
-        """Wait in the caller's queue, then run a single-reply call on the responsible node."""
+        """Run a single-reply call on the responsible node.
+
+        The call first waits in a fair queue, so that a busy client cannot starve other clients.
+        """
         async with self._fair_queue.slot(call):
             if call.method.kind is Kind.UNARY and not call.method.waits:
                 return await self._route_unary(call)
@@ -182,7 +185,8 @@ class Router:
         """Run the call on the leader.
 
         If the leader fails, the call is retried, and its request ID prevents a duplicate change. A
-        call with `Effect.LOCAL` acts outside the log, so it is not retried once it was sent.
+        call with `Effect.LOCAL` has side effects that the Raft log does not record. A request ID
+        cannot deduplicate those effects, so such a call is not retried once it was sent.
         """
         if call.entry_node:
             return await self._run_as_leader(call)

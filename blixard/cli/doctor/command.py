@@ -54,7 +54,7 @@ async def doctor(
     facts = await gather_facts(session, config, probe=probe)
     if _has_remote_endpoint(session):
         session.print_note(
-            f"doctor checks this machine ({socket.gethostname()}), not the hosts of the endpoint. "
+            f"doctor checks this machine ({socket.gethostname()}), not the remote cluster. "
             "To check a node, run: ssh NODE sudo blixard doctor"
         )
     findings = run_checks(facts)

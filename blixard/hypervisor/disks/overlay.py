@@ -4,7 +4,7 @@ The backing format is always written into the overlay. Without the format, QEMU 
 the content of the base image. A guest could have written a qcow2 header into a raw image, and that
 header could make QEMU open any file on the host.
 
-qemu-img is given only the overlay, so this module has to validate the base image.
+qemu-img is told not to open the base image, so this module validates the base image itself.
 """
 
 from __future__ import annotations

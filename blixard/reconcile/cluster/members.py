@@ -102,7 +102,7 @@ def _remaining_steps(
         elif node in agents:
             # Keep replicating to the learner until it has read from the log that it is now an agent
             # node. It then stops answering Raft messages, and can be removed.
-            busy = Wait("a new agent is still replicating the Raft log")
+            busy = Wait("a new agent node is still acting as a Raft learner")
             yield busy if node in answering else _conf_change(ConfChangeOp.REMOVE, node)
         elif roles[node] is MemberRole.VOTER:
             yield _promotion_step(node, status.commit, followers.get(node))
@@ -118,8 +118,8 @@ def witness_step(
 ) -> TransferLeadership | None:
     """Return a leadership transfer if the leader is a witness and another voter can take over.
 
-    A witness is a voter that runs no VMs. Until the transfer, the witness changes the configuration
-    like any leader, because its successor may still have to be promoted.
+    A witness is a voter that runs no VMs. If no voter can take over yet, the result is None rather
+    than `Wait`. The witness then continues with membership changes, which may promote a successor.
     """
     leader = state.member_by_id(status.node)
     if leader is None or not leader.is_witness:

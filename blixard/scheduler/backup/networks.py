@@ -22,8 +22,8 @@ def omit_missing_groups(
 ) -> tuple[VmSpec, tuple[str, ...]]:
     """Remove the security groups that the tenant does not have.
 
-    Asking the caller to create a missing group would not always work, because another tenant may
-    own the name.
+    Group names are unique in the cluster. If another tenant has taken a name, the group cannot be
+    created again, so a restore must be possible without the group.
 
     :raises BlixardError: NOT_FOUND if a group is missing and the VM `starts`, because the guest
         could run unfiltered before the caller has read the warning.
