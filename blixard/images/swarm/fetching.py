@@ -89,7 +89,8 @@ class ImageFetch:
         self._neighbours: dict[str, NeighbourLink] = {}
         self._failure: BlixardError | None = None
         self._ended = False
-        self._last_viable_at = time.monotonic()
+        self._sources_checked_at = time.monotonic()
+        self._seconds_without_source = 0.0
         self._manifest_request: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
         self._has_other_fetchers = any(peer != node for peer in order.others)
@@ -193,9 +194,12 @@ class ImageFetch:
 
     def _check_sources(self, now: float) -> None:
         """Raise UNAVAILABLE if no node is left that could provide a missing piece."""
+        # Count at most a few ticks: a longer gap means that this process was paused, not the peers.
+        self._seconds_without_source += min(now - self._sources_checked_at, 8 * TICK_SECONDS)
+        self._sources_checked_at = now
         if self._is_opening or (self._state is not None and self._state.planner.has_source):
-            self._last_viable_at = now
-        if self._contacts.is_exhausted or now - self._last_viable_at > GIVE_UP_SECONDS:
+            self._seconds_without_source = 0.0
+        if self._contacts.is_exhausted or self._seconds_without_source > GIVE_UP_SECONDS:
             reason = self._contacts.problems() or "no other node has the complete image"
             raise BlixardError(
                 Code.UNAVAILABLE, f"image {self.order.sha256} could not be fetched: {reason}"

@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -151,6 +152,39 @@ def test_slow_local_deduplication_does_not_time_out_the_fetch(
     monkeypatch.setattr(intake, "reuse_local_chunks", slow_reuse)
     lab.add("b").fetch(lab.order("a"), on_update)
     assert lab.has_image("b")
+
+
+def test_pause_of_the_fetching_process_does_not_time_out_the_fetch(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.add_seed("a")
+    swarm, dial = lab.add("b"), lab.network.dial_from("b")
+    paused, resumed = threading.Event(), threading.Event()
+
+    def clock() -> float:
+        return time.monotonic() + (2 * fetching.GIVE_UP_SECONDS if paused.is_set() else 0)
+
+    def dial_after_the_pause(peer: str, sha256: str) -> Link:
+        resumed.wait()
+        return dial(peer, sha256)
+
+    monkeypatch.setattr(fetching, "time", SimpleNamespace(monotonic=clock))
+    monkeypatch.setattr(swarm, "_dial", dial_after_the_pause)
+    swarm.fetch(lab.order("a"), lambda _: (resumed if paused.is_set() else paused).set())
+    assert lab.has_image("b")
+
+
+def test_fetch_times_out_if_no_source_offers_the_image(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.add_seed("a")
+    swarm = lab.add("b")
+    here, there = socket.socketpair()
+    monkeypatch.setattr(fetching, "GIVE_UP_SECONDS", 0.3)
+    monkeypatch.setattr(swarm, "_dial", lambda peer, _: SocketLink(here, peer, Carrier.LANE))
+    with here, there, pytest.raises(BlixardError, match="no other node has") as raised:
+        swarm.fetch(lab.order("a"), lambda _: None)
+    assert raised.value.code is Code.UNAVAILABLE
 
 
 def test_silent_source_does_not_block_the_fetch(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
