@@ -106,8 +106,10 @@ def _run_one(parser: argparse.ArgumentParser, options: argparse.Namespace) -> in
         parser.error("name a benchmark, or use --all or --list")
     benchmark = load(options.name)
     cases = {"cases": options.case} if options.case else {}
-    if unknown := set(options.case) - set(getattr(benchmark, "CASES", ())):
-        parser.error(f"{options.name} has no case {', '.join(sorted(unknown))}")
+    known = getattr(benchmark, "CASES", ())
+    if unknown := set(options.case) - set(known):
+        remedy = f"choose from {', '.join(known)}" if known else "omit --case"
+        parser.error(f"{options.name} has no case {', '.join(sorted(unknown))}: {remedy}")
     try:
         report = benchmark.run(quick=options.quick, progress=_print_progress, **cases)
     except CannotMeasure as error:
@@ -152,7 +154,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--quick", action="store_true", help="fewer runs and smaller loads")
     parser.add_argument(
-        "--case", action="append", default=[], help="only this part of a benchmark that has some"
+        "--case", action="append", default=[], help="run only this case of the benchmark"
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     return parser

@@ -72,6 +72,21 @@ def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     assert end.value.code == 2
 
 
+@pytest.mark.parametrize(
+    ("cases", "remedy"), [(("cold", "warm"), "choose from cold, warm"), ((), "omit --case")]
+)
+def test_an_unknown_case_is_rejected_with_a_remedy(
+    planted: SimpleNamespace,
+    capsys: pytest.CaptureFixture[str],
+    cases: tuple[str, ...],
+    remedy: str,
+) -> None:
+    planted.CASES = cases
+    with pytest.raises(SystemExit):
+        command.main(["daemon", "--case", "hot"])
+    assert f"daemon has no case hot: {remedy}\n" in capsys.readouterr().err
+
+
 def run(*arguments: str) -> str:
     """Run the command in a subprocess, and return its standard output."""
     done = subprocess.run(
