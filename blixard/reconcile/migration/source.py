@@ -316,11 +316,14 @@ class MigrationSource:
                     "migration helper task failed", operation=self._operation.id, error=str(error)
                 )
 
-        return spawn(
+        task = spawn(
             run_and_log_errors(),
             name=f"operation {self._operation.id}",
             on_failure=self._on_failure,
         )
+        # A task that is cancelled before it starts never awaits `work`, which causes a warning.
+        task.add_done_callback(lambda _: work.close())
+        return task
 
     async def _report_progress(self) -> None:
         """Report the migration's progress periodically."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
@@ -89,6 +90,19 @@ async def test_drain_picks_another_node_when_its_target_is_lost(hosts: Hosts) ->
         S.FAILED,
         True,
     )
+
+
+async def test_transfer_that_fails_at_once_leaves_no_unawaited_coroutines(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch, recwarn: pytest.WarningsRecorder
+) -> None:
+    async def send(*arguments: object, **options: object) -> None:
+        raise BlixardError(Code.FAILED_PRECONDITION, "the guest cannot be migrated")
+
+    await hosts.vm()
+    monkeypatch.setattr(hosts["n1"].backend, "send", send)
+    assert (await hosts.wait_finished(hosts.migrate("web1", "n2"))).state is S.FAILED
+    gc.collect()
+    assert not [warning for warning in recwarn if "MigrationSource" in str(warning.message)]
 
 
 async def test_transfer_without_progress_is_reported_and_fails(
