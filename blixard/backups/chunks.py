@@ -28,10 +28,10 @@ class ChunkStore:
     """One reader's or writer's view of the chunks in a store.
 
     A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
-    `intact_packs`. A writer first takes a lease, which announces the writer to pruning. It then
-    scans the store, and `intact_packs` gets the packs that are neither damaged nor retired. Pruning
-    does not remove those packs until the lease ends. With `verify_reused` set, a chunk is also read
-    and verified before it is reused.
+    `intact_packs`. A writer first takes a lease, which announces the writer to pruning. The writer
+    then scans the store, and `intact_packs` gets the packs that are neither damaged nor retired.
+    Pruning does not remove those packs until the lease ends. With `verify_reused` set, a chunk is
+    also read and verified before it is reused.
 
     :param lease: None for read-only use.
     """

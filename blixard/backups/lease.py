@@ -1,10 +1,10 @@
 """Implements leases on a backup store. Every function blocks.
 
-A lease is a directory under the store's `work` directory. Its holder adds a file to the store only
-by renaming the file out of the lease directory, and removes a file only by renaming it into that
-directory. Both renames fail once the lease directory is gone. Removing the directory therefore
-fences a holder that seems dead: even if the holder is still running, it can no longer add or remove
-files. This fencing needs neither correct clocks nor file system locks.
+A lease is a directory under the store's `work` directory. The lease's holder adds a file to the
+store only by renaming the file out of the lease directory, and removes a file only by renaming it
+into that directory. Both renames fail once the lease directory is gone. Removing the directory
+therefore fences a holder that seems dead: even if the holder is still running, it can no longer add
+or remove files. This fencing needs neither correct clocks nor file system locks.
 """
 
 from __future__ import annotations

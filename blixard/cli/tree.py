@@ -252,8 +252,8 @@ _OPERATION = _group(
     "operation",
     """Follow and cancel migrations and drains.
 
-    An operation is a long-running task of the cluster. It continues after the command that started
-    it has exited. See docs/guides/live-migration.md.
+    An operation is a long-running task of the cluster. The operation continues after the command
+    that started it has exited. See docs/guides/live-migration.md.
     """,
     *_commands("migration.operation", "list show follow cancel resolve"),
 )
@@ -298,8 +298,9 @@ _RELAY = Group(
     "relay",
     """Run a relay that connects nodes behind NAT.
 
-    A relay forwards encrypted packets between nodes that cannot reach each other directly. It runs
-    on a host that all nodes can reach, and needs no daemon. See docs/operations/relay.md.
+    A relay forwards encrypted packets between nodes that cannot reach each other directly. The
+    relay runs on a host that all nodes can reach, and needs no daemon. See
+    docs/operations/relay.md.
     """,
     {"Commands": _commands("cluster.relay", "init run")},
     default="run",

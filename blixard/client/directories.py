@@ -1,10 +1,10 @@
 """Packs a local directory into a tar archive, and unpacks a guest's archive. Blocking I/O.
 
-An archive is untrusted, because the guest may be hostile. It is unpacked into a new directory.
-Symbolic links are created only after all files are written, so that no write can follow a link out
-of that directory. The result is then merged into the target without following links. This module
-extracts the files itself and uses tarfile only for reading, because tarfile's safe extraction
-filters need Python 3.11.4.
+An archive is untrusted, because the guest may be hostile. The archive is unpacked into a new
+directory. Symbolic links are created only after all files are written, so that no write can follow
+a link out of that directory. The result is then merged into the target without following links.
+This module extracts the files itself and uses tarfile only for reading, because tarfile's safe
+extraction filters need Python 3.11.4.
 """
 
 from __future__ import annotations

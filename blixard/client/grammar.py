@@ -1,7 +1,7 @@
 """Parses the addresses at which a daemon listens.
 
-scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
-only the standard library, and run on the Python versions of Ansible's managed hosts.
+scripts/write-generated copies this file verbatim into the Ansible collection. This file must
+therefore use only the standard library, and run on the Python versions of Ansible's managed hosts.
 """
 
 from __future__ import annotations

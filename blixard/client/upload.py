@@ -116,7 +116,10 @@ class FileBody:
 
 
 class StreamBody:
-    """An upload body that reads an open file, such as a pipe, to its end. It can be sent once."""
+    """An upload body that reads an open file, such as a pipe, to its end.
+
+    The body can be sent once.
+    """
 
     def __init__(self, file: BinaryIO, progress: Progress | None = None) -> None:
         self._fd = file.fileno()

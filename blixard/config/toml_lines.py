@@ -1,7 +1,7 @@
 """Finds the line numbers of the keys in a TOML 1.0 document, which ``tomllib`` does not report.
 
-The scanner runs only on documents that ``tomllib`` has accepted. It therefore skips values without
-validating them, and only needs to find where each value ends.
+The scanner runs only on documents that ``tomllib`` has accepted. The scanner therefore skips values
+without validating them, and only needs to find where each value ends.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The guard: freezes a node's armed guests when the node's lease expires (self-fencing).
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires. Only an
+An *armed* VM is a VM that its node will fence if the node's lease expires. Only an
 armed VM fails over automatically.
 
 The guard runs as its own service, `blixard-guard`, so that fencing still works when blixardd or

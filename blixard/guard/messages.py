@@ -41,8 +41,8 @@ class Instructions(NamedTuple):
     :param watchdog: None while the node needs no fencing.
     :param guarded: the UUIDs of the guests that may run only until the deadline.
     :param lost: the UUIDs of the guests whose VMs now belong to other nodes.
-    :param shared: the guests in `guarded` or `lost` that have disks on shared storage. They are
-        killed instead of frozen at the deadline, because a frozen process may still have writes
+    :param shared: the guests in `guarded` or `lost` that have disks on shared storage. These guests
+        are killed instead of frozen at the deadline, because a frozen process may still have writes
         under way.
     """
 
@@ -67,7 +67,8 @@ class Status(NamedTuple):
     :param found_running: the lost guests that were running when the guard killed them.
     :param stopping: the guard is about to exit, and asks blixardd to turn off automatic failover
         for the node's VMs.
-    :param kills_shared: the guard enforces `Instructions.shared`, which older versions ignore.
+    :param kills_shared: the guard enforces `Instructions.shared`, which older Blixard versions
+        ignore.
     """
 
     written_at: float = 0.0

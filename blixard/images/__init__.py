@@ -1,7 +1,7 @@
 """Stores disk images by content hash, imports them, and transfers them between nodes.
 
-An image is a sparse, read-only raw or qcow2 file named after its SHA-256. Its manifest lists the
-digest of every 64 KiB chunk, so that data from other nodes can be verified as it arrives.
+An image is a sparse, read-only raw or qcow2 file named after its SHA-256. The image's manifest
+lists the digest of every 64 KiB chunk, so that data from other nodes can be verified as it arrives.
 
 Start reading at `blixard.images.store`. An import takes these steps:
 

@@ -313,8 +313,8 @@ class ImageStore:
             check_sha256(expected_sha256)
         can_verify_only = options is None or not (options.sha512 or options.saved_prefix)
         if can_verify_only and expected_sha256 and await self._is_usable(expected_sha256):
-            # The stored image may be an archive that an older version stored as a raw disk. Such an
-            # image cannot be reused if this import has to unpack the archive.
+            # The stored image may be an archive that an older Blixard version stored as a raw disk.
+            # Such an image cannot be reused if this import has to unpack the archive.
             form = await in_thread(
                 lambda: _stored_source_format(self.path(expected_sha256), declared_format)
             )

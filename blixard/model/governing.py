@@ -68,7 +68,7 @@ class TenantQuota(Value, frozen=True):
     If `own` is false, the tenant has no quota of its own, and the default quota sets the limits.
 
     `backup_used` is None if the tenant has no backup limit, or if a backup store does not respond.
-    It is also None in the reply to a request that changes the quota.
+    The field is also None in the reply to a request that changes the quota.
     """
 
     tenant: str = ""

@@ -57,7 +57,10 @@ class NetworkSpec(Value, frozen=True):
 
     @property
     def wiring(self) -> dict[str, object]:
-        """The fields that determine a host's devices. They are fixed while VMs use the network."""
+        """The fields that determine a host's devices.
+
+        These fields are fixed while VMs use the network.
+        """
         return {
             "bridge": self.bridge,
             "vlan": self.vlan,

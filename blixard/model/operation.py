@@ -203,8 +203,8 @@ class OperationRecord(Value, frozen=True):
     for false, zero or empty.
 
     From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
-    `overdue` describes a missed deadline. It is set if the leader could not end the migration when
-    the deadline passed.
+    `overdue` describes a missed deadline. The field is set if the leader could not end the
+    migration when the deadline passed.
 
     From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt. From
     ONTO_REPLICA_LEVEL on, `replica` is set if the target has a replica of the VM.

@@ -67,8 +67,8 @@ class RoomRecord(Value, frozen=True):
     """A node's disk capacity: the last reported size and free space for VMs and images.
 
     `replica_disk` is the size and the free space in MiB of the file system that holds the node's VM
-    replicas. It is UNSET if the replicas are on the same file system as the data directory. It is
-    always UNSET before feature level 13.
+    replicas. The field is UNSET if the replicas are on the same file system as the data directory.
+    It is always UNSET before feature level 13.
     """
 
     node: str

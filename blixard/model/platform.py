@@ -50,9 +50,9 @@ class Platform(Value, frozen=True):
     type. `cpus` has one CPU for each kind of node that the cluster had when the baseline was
     created.
 
-    `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. It is UNSET in baselines
-    created before feature level 13. With such a baseline, interfaces have the ROM that the host's
-    distribution provides.
+    `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. The field is UNSET in
+    baselines created before feature level 13. With such a baseline, interfaces have the ROM that
+    the host's distribution provides.
     """
 
     number: int = 0

@@ -129,7 +129,7 @@ class NicSpec(Value, frozen=True):
     `address` is the interface's address on nat or on a VXLAN network. In a request, UNSET means any
     address. In a record, UNSET means that the node's DHCP server chooses, as it did before feature
     level 9. In a record, '' means that the VM has moved from another node and cannot keep its
-    address. Its current node must then assign a new address.
+    address. The VM's current node must then assign a new address.
 
     `forwards` are the host ports that are forwarded to the interface on network nat; UNSET if there
     are none.

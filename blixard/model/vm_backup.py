@@ -37,9 +37,9 @@ class VmBackup(Value, frozen=True):
     read. `quiesced` means that the guest was stopped or had frozen its file systems. `schedule` is
     the schedule that took the backup; '' for a manual backup.
 
-    `damage` explains why the backup cannot be restored. It is set only in lists, and only if damage
-    is known. It must stay UNSET in the manifest that the backup store keeps, because version 0.10.0
-    rejects a manifest with unknown fields.
+    `damage` explains why the backup cannot be restored. The field is set only in lists, and only if
+    damage is known. It must stay UNSET in the manifest that the backup store keeps, because version
+    0.10.0 rejects a manifest with unknown fields.
     """
 
     id: str = ""

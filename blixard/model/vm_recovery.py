@@ -1,7 +1,7 @@
 """Types for failover ("recovery") to a replica, and for the old disks left on the former node.
 
-A run permit is the exclusive right of one node to run a VM. Its epoch increases each time the
-permit moves to another node. INTEGRITY_LEVEL is feature level 13.
+A run permit is the exclusive right of one node to run a VM. The permit's epoch increases each time
+the permit moves to another node. INTEGRITY_LEVEL is feature level 13.
 """
 
 from __future__ import annotations
@@ -130,7 +130,7 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     of `node`.
 
     `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
-    desired state is running. It is UNSET otherwise (always UNSET before INTEGRITY_LEVEL).
+    desired state is running. Otherwise, `stays_off` is UNSET (always UNSET before INTEGRITY_LEVEL).
 
     `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
     has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value

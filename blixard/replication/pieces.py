@@ -1,7 +1,8 @@
 """Builds and stores pieces. A piece is a group of disk extents with a BLAKE3 digest.
 
-The digest is computed where the disk is read. It is checked when the piece arrives, and again when
-the piece is read from a delta. Every function is slow and must run outside the event loop.
+The digest is computed where the disk is read. The digest is checked when the piece arrives, and
+again when the piece is read from a delta. Every function is slow and must run outside the event
+loop.
 
 A delta is a file of received changes that are not merged into the replica's disks yet.
 """

@@ -60,8 +60,8 @@ def _do_nothing() -> None:
 class ReplicaStore:
     """The replicas on this node. All methods raise only BlixardError.
 
-    A replica that fails verification is marked as damaged, and `on_damage` is called. Its files
-    stay until an intact source replaces them: they may be the last copy of the VM's data.
+    A replica that fails verification is marked as damaged, and `on_damage` is called. The replica's
+    files stay until an intact source replaces them: they may be the last copy of the VM's data.
 
     :param image_path: returns the path of a root disk's base image, given the image's SHA-256.
     """
@@ -82,7 +82,8 @@ class ReplicaStore:
     ) -> AsyncIterator[Replica]:
         """Lock a VM's replica for the duration of the block. The replica is not loaded yet.
 
-        :param interrupt: called when another task requests the lock. It should end the block early.
+        :param interrupt: called when another task requests the lock. The callback should end the
+            block early.
         """
         self._interrupts.get(uuid, _do_nothing)()
         async with self._locks.setdefault(uuid, asyncio.Lock()):

@@ -1,8 +1,8 @@
 """Rewrites validation keywords into the subset of JSON Schema that client generators support.
 
-Client generators mishandle a schema that combines `type` with `anyOf` or `not`. They emit a class
-for a plain string, or code that does not compile. String alternatives are therefore merged into one
-pattern, and numeric alternatives into one range.
+Client generators mishandle a schema that combines `type` with `anyOf` or `not`. The generators emit
+a class for a plain string, or code that does not compile. String alternatives are therefore merged
+into one pattern, and numeric alternatives into one range.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads client certificates. A client certificate is an API token whose secret is a private key.
+"""Reads client certificates, each of which authenticates a caller as the holder of an API token.
 
 The certificate names the token as ``blixard://CLUSTER/caller/token/ID``. The token's record stores
 the SHA-256 of the public key instead of the hash of a secret. The record therefore determines the

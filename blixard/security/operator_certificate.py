@@ -56,7 +56,8 @@ def load(certificate_file: str, key_file: str) -> OperatorCertificate:
     if not (names := dns_names(leaf)):
         raise _error(
             f"{certificate_source} has no DNS name among its subject alternative names. The "
-            "certificate is selected by name, so an IP address is not sufficient"
+            "daemon selects the certificate by the DNS name that a client requests (TLS SNI), so "
+            "an IP address is not sufficient"
         )
     try:
         load_pems(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), chain_pem, key_pem)

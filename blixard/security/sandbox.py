@@ -1,9 +1,9 @@
 """Runs programs that parse untrusted data with minimal privileges.
 
 A disk image is written by its uploader or by a guest, and QEMU's parsers have had vulnerabilities.
-`qemu-img` therefore runs as a dedicated user that owns nothing. It cannot gain privileges, inherits
-none of this process's environment, has resource limits, and receives open descriptors instead of
-paths.
+`qemu-img` therefore runs as a dedicated user that owns nothing. The process cannot gain privileges,
+inherits none of this process's environment, has resource limits, and receives open descriptors
+instead of paths.
 
 util-linux's prlimit(1) and setpriv(1) apply these restrictions. A ``preexec_fn`` is not used,
 because Python code that runs between fork and exec could deadlock in a process that has threads.

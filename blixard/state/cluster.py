@@ -6,7 +6,7 @@ writers. The maps are unordered: code that lists records must sort them.
 A feature level is a version of the log's commands and rules. A level becomes active once every node
 supports it.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations
@@ -62,7 +62,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     value that `age_ms` had when the last evicted result was recorded.
 
     `evicted_ms` is an upper bound on the timestamps of the results that were evicted before
-    CLOCKS_LEVEL, or 0 if there were none. It is UNSET if the log contains only commands of level 1.
+    CLOCKS_LEVEL, or 0 if there were none. The field is UNSET if the log contains only commands of
+    level 1.
 
     :mod:`blixard.state.tables.vms` maintains `vm_writes`, a history of the latest VM writes that
     snapshots omit. That module also maintains these indexes, which are rebuilt when a snapshot is

@@ -53,8 +53,8 @@ RECORDS_PER_PART = 100
 class Snapshot(Value, frozen=True):
     """All tables, sorted by key. Results are in the order in which they were recorded.
 
-    Tables that were added in later versions are UNSET when empty, so that the encoding of a state
-    without them does not change.
+    Tables that were added in later Blixard versions are UNSET when empty, so that the encoding of a
+    state without them does not change.
     """
 
     format: int

@@ -10,7 +10,7 @@ while the VM was armed.
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

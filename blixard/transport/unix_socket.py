@@ -165,9 +165,9 @@ class PublishedSocket:
                     Code.FAILED_PRECONDITION,
                     f"{self.path} exists and is not a socket: move it away",
                 )
-            # Another process may be listening on the socket without holding the lock. Its socket
-            # must not be replaced. Only a refused connection proves that the listener is dead. A
-            # timeout may just mean that the listener is slow.
+            # Another process may be listening on the socket without holding the lock. That
+            # process's socket must not be replaced. Only a refused connection proves that the
+            # listener is dead. A timeout may just mean that the listener is slow.
             if not isinstance(probe(str(self.path)), ConnectionRefusedError | FileNotFoundError):
                 raise _in_use_error(self.path)
         # A dead daemon's socket stays until the rename replaces it.

@@ -8,6 +8,7 @@ event loop blocks too, because it waits for the child's program to start.
 The daemon therefore never opens or examines a file of a store. Instead, each store has a helper
 process, the IO process, that does all its file operations.
 
-Start with `path.StorePath`, which the rest of the package uses. It sends the requests of `protocol`
-over a socket to `server`, which runs in the IO process. `process` starts and stops the IO process.
+Start with `path.StorePath`, which the rest of the package uses. `StorePath` sends the requests of
+`protocol` over a socket to `server`, which runs in the IO process. `process` starts and stops the
+IO process.
 """

@@ -45,8 +45,8 @@ async def extract(
 ) -> None:
     """Restore a backup to disk images, without a cluster.
 
-    This command reads the store's directory on this machine, and needs only the store's key. It
-    writes each disk as a sparse raw image, and the VM's definition as vm.json.
+    This command reads the store's directory on this machine, and needs only the store's key. The
+    command writes each disk as a sparse raw image, and the VM's definition as vm.json.
 
     Examples:
         blixard vm backup extract /mnt/nas/blixard --key nas.key

@@ -13,8 +13,8 @@ def run(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine, and cancel it on Ctrl-C so that it can clean up.
 
     Plain `asyncio.run` cancels the coroutine from Python's signal handler, which can run in the
-    middle of a callback. That callback may have just checked that a future is pending. It would
-    then set the result of a cancelled future, which raises InvalidStateError.
+    middle of a callback. That callback may have just checked that a future is pending. The callback
+    would then set the result of a cancelled future, which raises InvalidStateError.
 
     :raises KeyboardInterrupt: after Ctrl-C. A second Ctrl-C does not wait for the cleanup.
     """

@@ -62,7 +62,9 @@ def command(
     [Callable[Concatenate[Session, P], Awaitable[None]]],
     Callable[Concatenate[Session, P], Awaitable[None]],
 ]:
-    """Return a decorator that registers a coroutine as a command. Its first parameter is a Session.
+    """Return a decorator that registers a coroutine as a command.
+
+    The coroutine's first parameter is a Session.
 
     :param path: the command's words, such as ``vm list``. `blixard.cli.tree` must list it too.
     :param prompt: a confirmation question, with the command's arguments in braces. The command then
@@ -143,8 +145,8 @@ def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
 def _signature(definition: _Definition) -> inspect.Signature:
     """Return the signature from which typer builds a command.
 
-    It is the coroutine's signature plus the shared options. A typer Context replaces the Session
-    parameter.
+    The result is the coroutine's signature plus the shared options. A typer Context replaces the
+    Session parameter.
     """
     signature = inspect.signature(definition.body, eval_str=True)
     parameters = list(signature.parameters.values())[1:]

@@ -155,9 +155,9 @@ async def remove(
     """Remove a node from the cluster permanently.
 
     The node may be down. The removal is refused if the node has VMs, volumes or the only replica of
-    an image. It is also refused if the node has a VM's only replica, and that VM's original disks
-    are lost or cannot be checked. The refusal lists what --data-lost would delete and which VMs
-    would be kept. See docs/operations/disaster-recovery.md.
+    an image. The removal is also refused if the node has a VM's only replica, and that VM's
+    original disks are lost or cannot be checked. The refusal lists what --data-lost would delete
+    and which VMs would be kept. See docs/operations/disaster-recovery.md.
 
     Examples:
         blixard cluster remove node2

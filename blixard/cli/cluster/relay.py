@@ -67,8 +67,8 @@ async def run(
 ) -> None:
     """Run a relay until it receives SIGTERM.
 
-    The relay admits only clients with a listed peer ID or token. It reloads its certificate and
-    these lists when their files change. The unit blixard-relay.service runs this command.
+    The relay admits only clients with a listed peer ID or token. The relay reloads its certificate
+    and these lists when their files change. The unit blixard-relay.service runs this command.
 
     Examples:
         blixard relay run

@@ -38,8 +38,8 @@ class GuestCalls(Calls):
     ) -> AsyncGenerator[bytes, None]:
         """Stream a VM's serial console log.
 
-        With `follow`, the stream continues until the iterator is closed. It follows the VM through
-        migrations, and calls `on_move` with the name of each new node.
+        With `follow`, the stream continues until the iterator is closed. The stream follows the VM
+        through migrations, and calls `on_move` with the name of each new node.
         """
         request = r.ReadVmConsoleRequest(name=name, follow=follow, tail_bytes=tail_bytes)
         async with aclosing(self._stream_items(request, r.ConsoleChunk)) as chunks:

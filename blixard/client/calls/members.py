@@ -50,7 +50,10 @@ class MemberCalls(Calls):
         return await self._unary(request, r.EnterClusterReply)
 
     async def leave_cluster(self, *, removed: bool = False, data_lost: bool = False) -> None:
-        """Make the connected node start a new cluster. Its old cluster must have removed it."""
+        """Make the connected node start a new cluster.
+
+        The node's old cluster must have removed it.
+        """
         request = r.LeaveClusterRequest(removed=removed, data_lost=data_lost)
         await self._unary(request, r.LeaveClusterReply)
 

@@ -1,7 +1,7 @@
 """Client methods for VM backups.
 
 `store` is a name from the nodes' setting backup.stores, and may be empty if there is only one
-store. `node` is the node that opens the store. It defaults to the VM's node if that node is
+store. `node` is the node that opens the store. `node` defaults to the VM's node if that node is
 reachable, and otherwise to the connected node.
 """
 

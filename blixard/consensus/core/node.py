@@ -252,9 +252,9 @@ class RawNode:
     def early_entries(self) -> tuple[Entry, ...]:
         """Return the commands committed since `ready` that are already durable on this node.
 
-        They may be applied before `advance`, after the Ready's own committed entries. The caller
-        must then call `applied_early`. The result stops before the first configuration change,
-        which must be delivered in a Ready.
+        These commands may be applied before `advance`, after the Ready's own committed entries. The
+        caller must then call `applied_early`. The result stops before the first configuration
+        change, which must be delivered in a Ready.
         """
         ready, log = self._current_ready, self._raft.log
         assert ready is not None, "early entries are available only while a Ready is in progress"

@@ -178,8 +178,8 @@ class RaftEngine:
     def submit(self, payload: bytes) -> asyncio.Future[object]:
         """Propose a command and return a future for its result.
 
-        Use this method to await many commands together. It is cheaper than creating a task for each
-        `propose` call.
+        Use this method to await many commands together. This method is cheaper than creating a task
+        for each `propose` call.
         """
         return self._require_serving().submit(payload)
 

@@ -247,8 +247,8 @@ class Log:
     def _preallocation_size(self, size: int) -> int:
         """Return the number of zero bytes to preallocate after a batch that ends at ``size``.
 
-        The result is 0 for a large batch, which would not benefit. It is also 0 after a write to
-        this segment has run out of space, so that the remaining space is left for records.
+        The result is 0 for a large batch, which would not benefit. The result is also 0 after a
+        write to this segment has run out of space, so that the remaining space is left for records.
         """
         batch_bytes = size - self._segments[-1].size
         large = batch_bytes > min(self._preallocate_bytes // 2, ZEROED_BATCH_BYTES_MAX)

@@ -16,8 +16,8 @@ from blixard.security.node_identity import NodeIdentity
 
 _log = structlog.get_logger(__name__)
 
-# An address for looking up the default route. It is reserved for documentation (RFC 5737), so no
-# other route matches it.
+# An address for looking up the default route. The address is reserved for documentation (RFC 5737),
+# so no other route matches it.
 _DEFAULT_ROUTE_PROBE = "192.0.2.1"
 
 

@@ -13,8 +13,8 @@ from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Cluster
 from blixard.daemon.host import facts as host
 
-# An address for looking up the default route. It is reserved for documentation (RFC 5737), so no
-# other route matches it.
+# An address for looking up the default route. The address is reserved for documentation (RFC 5737),
+# so no other route matches it.
 _DEFAULT_ROUTE_PROBE = "192.0.2.1"
 POLL_SECONDS = 5.0
 

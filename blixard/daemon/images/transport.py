@@ -103,8 +103,8 @@ class PeerImageTransport:
         """Ask a peer for a data channel for an image; return None if none is possible."""
         member, local = self._require_member(peer), self._member(self._node)
         if local is not None and not has_tcp_path(local, member):
-            # If the member's record has no `paths`, the member may run an older version that does
-            # not support reverse data channels.
+            # If the member's record has no `paths`, the member may run an older Blixard version
+            # that does not support reverse data channels.
             if member.paths is not UNSET and has_tcp_path(member, local):
                 return ReverseChannel(peer=peer_identity(self._cluster_id, member))
             return None

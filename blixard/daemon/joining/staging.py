@@ -159,7 +159,10 @@ def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
 
 
 def _encode_members(members: tuple[MemberAddress, ...]) -> bytes:
-    """Encode the members. Empty fields are omitted, so that an older version can read the file."""
+    """Encode the members.
+
+    Empty fields are omitted, so that an older Blixard version can read the file.
+    """
     return msgspec.json.encode(
         [{name: value for name, value in asdict(member).items() if value} for member in members]
     )

@@ -117,7 +117,7 @@ class PeerCalls:
     def image_streams(self) -> tuple[tuple[Carrier, PeerStreams], ...]:
         """Return the transports that can carry an image, in order of preference.
 
-        They are used if the nodes' image transfer processes cannot connect directly.
+        These transports are used if the nodes' image transfer processes cannot connect directly.
         """
         streams_by_kind: dict[TransportKind, tuple[Carrier, PeerStreams]] = {
             TransportKind.GRPC: (Carrier.GRPC, self._grpc_streams)

@@ -1,6 +1,6 @@
 """Provides data channels: authenticated bulk connections between two nodes.
 
-Data channels carry images, migrations and replication. They are served by sidecars (helper
+Data channels carry images, migrations and replication. The channels are served by sidecars (helper
 processes of blixardd), separately from the RPC connections between the nodes. All calls block.
 
 Start reading at `ports`, which defines the interface. A data channel is opened in these steps:

@@ -1,9 +1,9 @@
 """Permanently drops the privileges of the current process (capabilities(7), landlock(7)).
 
-Afterwards, the process can still read Python and system libraries and use the network. It can write
-only below the directory that the caller names, if any. If the kernel lacks Landlock or the service
-manager blocks Landlock, only the capabilities are dropped, and ordinary file permissions are the
-only limit on file access.
+Afterwards, the process can still read Python and system libraries and use the network. The process
+can write only below the directory that the caller names, if any. If the kernel lacks Landlock or
+the service manager blocks Landlock, only the capabilities are dropped, and ordinary file
+permissions are the only limit on file access.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Controls the tunnel process from blixardd.
 
 The tunnel process is a helper process that forwards local Unix sockets to another node over TLS. A
-tunnel has one named *stream* for each socket that it forwards. Its TLS connections are called data
-channels. A ticket is a one-time credential for opening a data channel.
+tunnel has one named *stream* for each socket that it forwards. The tunnel's TLS connections are
+called data channels. A ticket is a one-time credential for opening a data channel.
 """
 
 from __future__ import annotations

@@ -11,10 +11,10 @@ class IoLimits(msgspec.Struct, frozen=True, kw_only=True):
     """A guest's I/O limits. 0 means no limit.
 
     The disk limits apply to the sum of the guest's reads and writes on the root disk and all
-    volumes. They do not apply to what the host copies for a migration, a backup or a replica.
+    volumes. The limits do not apply to what the host copies for a migration, a backup or a replica.
 
-    :param network_mbit_per_second: applies to each NIC and each direction separately. It must be 0
-        if a NIC is on the network ``user``, whose traffic the host's kernel cannot shape.
+    :param network_mbit_per_second: applies to each NIC and each direction separately. The limit
+        must be 0 if a NIC is on the network ``user``, whose traffic the host's kernel cannot shape.
     """
 
     disk_mib_per_second: int = 0

@@ -1,7 +1,7 @@
 """Checks the structure of a qcow2 file with ``qemu-img check``.
 
-The check reads the file's tables and not the guest's data. It finds a truncated file and broken
-tables, but not a changed byte of data.
+The check reads the file's tables and not the guest's data. The check finds a truncated file and
+broken tables, but not a changed byte of data.
 
 Source: https://www.qemu.org/docs/master/tools/qemu-img.html, "check".
 """

@@ -29,7 +29,7 @@ from blixard.security.sandbox import Limits, RunResult, Sandbox, fd_path, image_
 POLL_SECONDS = 0.25
 CHAIN_MAX = 64
 _MESSAGE_CHARACTERS = 500
-_TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
+_TIMEOUT_SECONDS = 86_400  # a last resort; callers can cancel earlier through `on_progress`
 _WORLD_READABLE = 0o004
 
 
@@ -55,12 +55,12 @@ async def flatten(
     opens only these files, each in an explicit format that is never probed.
 
     :param source: a disk that is not being written.
-    :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
-    :param is_own_disk: True if the disk belongs to this node. The unprivileged user that runs
-        qemu-img (the sandbox user) then owns the disk temporarily. If False, the disk belongs to
-        another program and keeps its owner, because a temporary change of owner would not be undone
-        after a crash. In that case qemu-img runs with the resource limits, but not as the sandbox
-        user.
+    :param size_bytes: the most data that the output can contain. This value limits the output
+        file's size, and is reported to `on_progress` as the total.
+    :param is_own_disk: True if Blixard manages the disk. The unprivileged user that runs
+        qemu-img (the sandbox user) then owns the disk temporarily. If False, the file's owner is
+        never changed, because a crash could leave another program's disk with the wrong owner. In
+        that case qemu-img runs with the resource limits, but not as the sandbox user.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.

@@ -1,4 +1,4 @@
-"""Simulates the usage of the fake backend's guests, as waves that differ for each guest."""
+"""Simulates the resource usage of fake guests, as sine waves that differ for each guest."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ A test with thousands of fake guests on one node would otherwise write a gigabyt
 
 
 class FakeUsage:
-    """The counters of the fake guests. They restart when the backend is created."""
+    """The fake guests' usage counters, which start at zero when the backend is created."""
 
     def __init__(self) -> None:
         self._counters: dict[tuple[str, int], UsageCounters] = {}

@@ -1,7 +1,8 @@
 """Stores this host's run permits in files for libvirt's hook (packaging/libvirt/hooks).
 
-A run permit is a node's exclusive right to run a VM. Its epoch is a fencing token that increases
-each time the permit moves. The hook refuses to start a guest that has no permit on this host.
+A run permit is a node's exclusive right to run a VM. The permit's epoch is a fencing token that
+increases each time the permit moves. The hook refuses to start a guest that has no permit on this
+host.
 
 ::
 
@@ -111,8 +112,8 @@ class PermitFiles:
         """Return the epoch of a permit from this boot; None for any other file.
 
         A permit from another issuer, such as an earlier incarnation of the cluster, stays valid
-        until `grant` replaces it. Its epoch is reported as `_INVALID_EPOCH`, so that `grant` always
-        rewrites the file.
+        until `grant` replaces it. The old permit's epoch is reported as `_INVALID_EPOCH`, so that
+        `grant` always rewrites the file.
         """
         with suppress(OSError, ValueError):
             prefix, epoch = path.read_text().rsplit(maxsplit=1)

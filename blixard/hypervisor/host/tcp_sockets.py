@@ -57,7 +57,7 @@ def outgoing(address: str, port: int) -> list[TcpSocket]:
 
 
 def abort(connection: TcpSocket) -> None:
-    """Reset a connection. Its process gets ECONNABORTED, even in a call that is blocked.
+    """Reset a connection. The socket's process gets ECONNABORTED, even in a call that is blocked.
 
     This needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY.
     """

@@ -10,7 +10,7 @@ has one more port:
 - Trunk: ``bxaNUMBER``, whose veth peer ``bxuNUMBER`` is a port of the host's bridge.
 - VLAN: the 802.1Q device ``bxvNUMBER`` on top of such a veth pair.
 
-The host's bridge gains one port. Its settings and its other ports are never changed.
+The host's bridge gains one port. The bridge's settings and its other ports are never changed.
 
 The last step in setting up a device is to set its alias (ifalias). A device without the expected
 alias is therefore incomplete or outdated, and is replaced.

@@ -1,6 +1,7 @@
 """Copies directories to and from a guest as a tar archive, using the guest's own tar.
 
-The archive is stored in the guest temporarily, so both sides can hash it before anything changes.
+The archive is stored in the guest temporarily, so that its checksum can be verified before any file
+is extracted.
 """
 
 from __future__ import annotations

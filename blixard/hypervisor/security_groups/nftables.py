@@ -112,7 +112,7 @@ class NftablesEnforcer(Enforcer):
     def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
         """Disconnect the filtered guests that have no VM record, and return their devices.
 
-        Such a guest can exist after an older cluster state was restored. Its rules are then
+        Such a guest can exist after an older cluster state was restored. The guest's rules are then
         unknown.
         """
         orphans = {i: tap for i, tap in taps.items() if tap.owner and not self.has_vm(tap.owner)}

@@ -80,8 +80,8 @@ def digest_at_level(digest: str, level: int) -> str:
     """Return `digest` if its hash algorithm is supported at feature level `level`, otherwise ''.
 
     The feature level is the set of features that every node of the cluster supports. The check is
-    needed because a joining host may come from a cluster with a higher level. Its image store may
-    then contain manifests of a newer kind.
+    needed because a joining host may come from a cluster with a higher level. The host's image
+    store may then contain manifests of a newer kind.
     """
     return (
         digest

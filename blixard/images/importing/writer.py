@@ -61,7 +61,10 @@ class ImageWriter:
         self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # (offset, hash jobs)
         self._writeback = Writeback(fd)
         self.present_bytes = 0
-        """The length of the prefix that is already in the file. It is hashed but not rewritten."""
+        """The length of the prefix that is already in the file.
+
+        The prefix is hashed but not rewritten.
+        """
         self._slot = 0
         self._filled = 0
         self._written = 0  # the file offset of the current buffer, always block-aligned

@@ -1,7 +1,7 @@
 """Runs the mover: `python -m blixard.images.mover FD`, where FD is the socket to the daemon.
 
-The mover is the helper process of blixardd that transfers images between nodes. It exits only when
-the daemon shuts down that socket or exits for any reason.
+The mover is the helper process of blixardd that transfers images between nodes. The mover exits
+only when the daemon shuts down that socket or exits for any reason.
 """
 
 from __future__ import annotations

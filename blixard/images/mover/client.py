@@ -1,8 +1,8 @@
 """Controls the mover from the daemon: tracks fetch orders and arranges connections to peers.
 
-The mover is the helper process of blixardd that transfers images between nodes. It reaches a peer
-over a data channel (a direct TLS connection). If that is impossible, the daemons of the two nodes
-forward the data. A fetch order is a request to fetch one image.
+The mover is the helper process of blixardd that transfers images between nodes. The mover reaches a
+peer over a data channel (a direct TLS connection). If that is impossible, the daemons of the two
+nodes forward the data. A fetch order is a request to fetch one image.
 """
 
 from __future__ import annotations

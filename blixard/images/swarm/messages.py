@@ -46,9 +46,9 @@ class Begin(Message, tag=0, frozen=True):
     :param manifest: whether the manifest is requested. If not, `RequestPieces` follows directly.
     :param place: the serving node's index in the fetching side's list of holders. `places` is the
         length of that list. The index lets each holder start with different pieces.
-    :param kinds: the accepted hash algorithms for the manifest. Older versions, which support only
-        SHA-256, neither send nor read this field.
-    :param locality: where the fetching side is. Older versions ignore this field.
+    :param kinds: the accepted hash algorithms for the manifest. Older Blixard versions, which
+        support only SHA-256, neither send nor read this field.
+    :param locality: where the fetching side is. Older Blixard versions ignore this field.
     """
 
     manifest: bool
@@ -107,9 +107,10 @@ class HavePieces(Message, tag=5, frozen=True):
     :param partly: true if the sender has the complete image but announces only some of its pieces,
         and announces more as the fetching side reports received pieces in `RequestPieces`.
     :param claimed: the pieces that the sender has requested from another region; see
-        `blixard.images.swarm.regions`. Older versions ignore this field.
+        `blixard.images.swarm.regions`. Older Blixard versions ignore this field.
     :param chunks: the chunks that the sender has fetched for a guest, as in `RequestPieces`. They
-        can be requested although their piece is incomplete. Older versions ignore this field.
+        can be requested although their piece is incomplete. Older Blixard versions ignore this
+        field.
     """
 
     pieces: tuple[int, ...]

@@ -1,7 +1,7 @@
 """Runs the unpacker: `python -m blixard.images.unpacker JOB`. JOB and the output are JSON.
 
-The process starts as the daemon's user, because other users may be unable to read this code. It
-switches to the sandbox user before reading any of the source file.
+The process starts as the daemon's user, because other users may be unable to read this code. The
+process switches to the sandbox user before reading any of the source file.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Python's lzma module has only a single-threaded decoder. `xz -T0`, the default s
 many blocks, which can be decoded in parallel. A file with a single block still uses one thread.
 
 The program inherits the unpacker's user, resource limits and Landlock rules, and is killed when the
-unpacker ends. It receives the source file, but never the target file.
+unpacker ends. The program receives the source file, but never the target file.
 """
 
 from __future__ import annotations

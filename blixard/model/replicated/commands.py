@@ -389,7 +389,10 @@ class ChangeVolume(Value, frozen=True, tag="change_volume"):
 
 
 class DeleteVolume(Value, frozen=True, tag="delete_volume"):
-    """Requests a volume's deletion. Its node removes the file, then proposes RemoveVolume."""
+    """Requests a volume's deletion.
+
+    The volume's node removes the file, then proposes RemoveVolume.
+    """
 
     name: str
     expect_revision: int
@@ -584,7 +587,10 @@ class ReportClock(Value, frozen=True, tag="report_clock"):
 
 
 class PutPlatform(Value, frozen=True, tag="put_platform"):
-    """Sets the CPU baseline for new VMs. Its number follows that of the newest baseline."""
+    """Sets the CPU baseline for new VMs.
+
+    The new baseline's number follows that of the newest baseline.
+    """
 
     platform: Platform
 

@@ -1,7 +1,7 @@
 """The records and commands for node leases, and for arming VMs for automatic failover.
 
-Each node renews its lease through the Raft log. A VM is armed while its node has promised to fence
-the guest when the node's lease expires. Only an armed VM fails over automatically.
+Each node renews its lease through the Raft log. An *armed* VM is a VM that its node will fence if
+the node's lease expires. Only an armed VM fails over automatically.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. The
 guard acts only on the guests that the node has put on the guard's list.

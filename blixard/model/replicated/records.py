@@ -4,9 +4,9 @@ A name such as PLATFORM_LEVEL is a feature level: a version of the state's rules
 activates once all nodes support it. The module `commands` defines the levels. A run permit is the
 exclusive right of one node to run a VM (a fencing token).
 
-A power request asks for a change of a VM's power state, such as a start or a stop. A VM is armed
-while its node has promised to fence the guest when the node's lease expires. Only an armed VM fails
-over automatically.
+A power request asks for a change of a VM's power state, such as a start or a stop. An *armed* VM is
+a VM that its node will fence if the node's lease expires. Only an armed VM fails over
+automatically.
 """
 
 from __future__ import annotations
@@ -114,10 +114,10 @@ class VmRecord(Value, frozen=True):
     `reboot_revision` is the newest config revision that needs a guest start to take effect; UNSET
     if it equals `config_revision`.
 
-    `revert` names the snapshot to restore if `action` is REVERT. It has no meaning once a newer
-    power request exists. Like a restart, a revert is two requests. The first puts a marker into the
-    libvirt domain's definition. The second performs the revert, which removes the marker. After a
-    crash, the marker therefore shows whether the revert is still to be done.
+    `revert` names the snapshot to restore if `action` is REVERT. The field has no meaning once a
+    newer power request exists. Like a restart, a revert is two requests. The first puts a marker
+    into the libvirt domain's definition. The second performs the revert, which removes the marker.
+    After a crash, the marker therefore shows whether the revert is still to be done.
 
     `cdrom_sha256` and `drivers_sha256` identify the images in the two CD-ROM drives. `detaching`
     names volumes that were removed from the spec but that the guest may still hold; no other VM can
@@ -133,8 +133,8 @@ class VmRecord(Value, frozen=True):
     VM waits for its files from a backup.
 
     `platform` identifies the CPU baseline (a CPU model and a machine type) that the guest gets at a
-    start. If it is UNSET, the guest gets the host's CPU. Its machine type is then QEMU's default at
-    the time when the domain is defined.
+    start. If it is UNSET, the guest gets the host's CPU. The guest's machine type is then QEMU's
+    default at the time when the domain is defined.
 
     `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
     `moving` is the ID of the migration that controls the VM; the node's worker leaves the VM
@@ -246,7 +246,7 @@ class VmRecord(Value, frozen=True):
     def user_data_fingerprint(self) -> str:
         """The fingerprint (hex) of the user-data; empty if there is no user-data.
 
-        It is "unsealed" for user-data from a 0.1.0 log that the node has not encrypted yet.
+        The value is "unsealed" for user-data from a 0.1.0 log that the node has not encrypted yet.
         """
         if self.sealed_user_data is not UNSET:
             return self.sealed_user_data.fingerprint
@@ -343,13 +343,13 @@ class ImageRecord(Value, frozen=True):
     """An image: a name and version that are permanently bound to `sha256`. Metadata may change.
 
     `holders` are the nodes that store the image. `damaged` names the holders whose replica is
-    damaged or missing. It is UNSET if there are none, so that states without damage keep their
-    encoding. `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is
-    UNSET until a holder reports it, and never changes afterwards. `placing` is the requested
+    damaged or missing. The field is UNSET if there are none, so that states without damage keep
+    their encoding. `manifest` is the digest of the image's manifest (the list of its chunk hashes);
+    it is UNSET until a holder reports it, and never changes afterwards. `placing` is the requested
     placement; UNSET if there is none. `source` has the checksums of the file that was imported; it
     is UNSET if they would only repeat the image's SHA-256. Despite its name, `witnesses` is
-    unrelated to Raft. It lists the first nodes that confirmed `manifest` against their own replica:
-    see `blixard.state.images.witnesses`.
+    unrelated to Raft. The field lists the first nodes that confirmed `manifest` against their own
+    replica: see `blixard.state.images.witnesses`.
     """
 
     name: str

@@ -129,7 +129,7 @@ class EnterClusterRequest(Value, frozen=True):
     """Tells the node that receives the request to join another cluster.
 
     `addresses` are the API listeners (HOST:PORT) of that cluster's members, which are tried in
-    order. They can be omitted if the token names a relay.
+    order. The addresses can be omitted if the token names a relay.
     """
 
     addresses: tuple[str, ...] = ()

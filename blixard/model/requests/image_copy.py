@@ -123,9 +123,9 @@ class ListImageTransfersRequest(Value, frozen=True):
 class WatchImageTransfersRequest(Value, frozen=True):
     """Filters as in ListImageTransfersRequest. By default, streams until the caller disconnects.
 
-    With `until_done`, the stream ends when no transfer is pending or a transfer fails. It always
-    ends after `timeout_seconds`, unless that is 0. If the last item still lists transfers, those
-    transfers did not complete.
+    With `until_done`, the stream ends when no transfer is pending or a transfer fails. The stream
+    always ends after `timeout_seconds`, unless that is 0. If the last item still lists transfers,
+    those transfers did not complete.
     """
 
     name: str = ""

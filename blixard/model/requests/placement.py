@@ -99,7 +99,7 @@ class BalanceClusterRequest(Value, frozen=True):
 class PlanReply(Value, frozen=True):
     """The operation that was started or, if `changed` is false, was already in progress.
 
-    In a dry run the operation has no ID. It is None if there is nothing to do.
+    In a dry run the operation has no ID. `operation` is None if there is nothing to do.
     """
 
     operation: Operation | None = None

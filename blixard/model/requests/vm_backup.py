@@ -1,8 +1,8 @@
 """Requests and replies for VM backups.
 
 `store` is a name from the setting backup.stores, and may be empty if there is only one store.
-`node` is the node that opens the store. It defaults to the node of the VM `name` if that node is
-reachable, and otherwise to the node that receives the request.
+`node` is the node that opens the store. `node` defaults to the node of the VM `name` if that node
+is reachable, and otherwise to the node that receives the request.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class ListVmBackupsReply(Value, frozen=True):
     """The backups, oldest first. `warnings` name the backups that cannot be read.
 
     `cluster_id` is the responding cluster's ID. `default_backup` is the backup that RestoreVm would
-    choose for the requested name, if it were called with `replace` and without a backup ID. It is
-    empty if RestoreVm would refuse that call.
+    choose for the requested name, if it were called with `replace` and without a backup ID. The
+    field is empty if RestoreVm would refuse that call.
     """
 
     backups: tuple[VmBackup, ...] = ()

@@ -44,8 +44,8 @@ def is_guests(subnet: str, address: str) -> bool:
 def in_turn(subnet: str, mac: str) -> Iterator[str]:
     """Yield all guest addresses, in the order in which dnsmasq tries them for this MAC.
 
-    In older versions, dnsmasq chose the addresses. Using the same order lets a guest that was
-    created under such a version keep its address.
+    In older Blixard versions, dnsmasq chose the addresses. Using the same order lets a guest that
+    was created under such a version keep its address.
     """
     start = int(IPv4Address(guests(subnet)[0]))
     count = room(subnet)

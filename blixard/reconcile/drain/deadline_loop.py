@@ -1,8 +1,8 @@
 """The leader enforces the deadlines of migrations.
 
-The loop runs on every node and acts only while that node is the leader. It measures time on its own
-monotonic clock, and a new leader restarts the timers. Time without a quorum therefore does not
-count against a migration, whose nodes could not report progress during that time.
+The loop runs on every node and acts only while that node is the leader. The loop measures time on
+its own monotonic clock, and a new leader restarts the timers. Time without a quorum therefore does
+not count against a migration, whose nodes could not report progress during that time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The control loop for batch operations: draining a node, moving its VMs back, and rebalancing.
 
-The loop runs on every node and acts only while that node is the leader. Its progress is stored in
-the replicated state, so a new leader continues where the old one stopped. Only the timers that
-detect a lack of progress restart from zero.
+The loop runs on every node and acts only while that node is the leader. A drain's progress is
+stored in the replicated state, so a new leader continues where the old one stopped. Only the timers
+that detect a lack of progress restart from zero.
 
 An operation has one *step* for each VM. A step migrates, stops or starts that VM.
 """

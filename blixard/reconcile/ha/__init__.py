@@ -1,5 +1,5 @@
 """The control loops of high availability.
 
-The guard is the service that freezes or kills a node's guests when the node's lease expires. A VM
-is armed while its node has promised to fence the guest when the node's lease expires.
+The guard is the service that freezes or kills a node's guests when the node's lease expires. An
+*armed* VM is a VM that its node will fence if the node's lease expires.
 """

@@ -4,7 +4,7 @@ The loop runs on every node, because each node measures the time since the other
 their leases. The loop proposes commands only while its node is the leader. All decisions are in
 `blixard.scheduler.ha`.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

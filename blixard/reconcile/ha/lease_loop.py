@@ -4,8 +4,8 @@ The loop needs no hypervisor and starts before the daemon connects to libvirtd, 
 be waiting for a frozen guest. A node without highly available VMs reports once whether it can fence
 itself, and then proposes nothing. `blixard.reconcile.ha.arming` makes the decisions.
 
-The guard is the service that freezes or kills a node's guests when the node's lease expires. A VM
-is armed while its node has promised to fence the guest when the node's lease expires.
+The guard is the service that freezes or kills a node's guests when the node's lease expires. An
+*armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Cleans up on a node whose VMs failed over to other nodes while it was unreachable.
 
-The loop stops a guest that still runs under the old run permit and reports the split brain. It then
-moves the VM's disks to a separate directory ("sets them aside") and reports them. These old disks
-are removed only at an operator's request.
+The loop stops a guest that still runs under the old run permit and reports the split brain. The
+loop then moves the VM's disks to a separate directory ("sets them aside") and reports them. These
+old disks are removed only at an operator's request.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """

@@ -1,8 +1,8 @@
 """Decides when a lease expires, and when to query a node's BMC for its power state. Pure.
 
 A node's *silence* is the time since the last renewal of its lease. A *ban* makes the cluster refuse
-a node's renewals while the leader cuts the host's power. A VM is armed while its node has promised
-to fence the guest when the node's lease expires.
+a node's renewals while the leader cuts the host's power. An *armed* VM is a VM that its node will
+fence if the node's lease expires.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ class BmcQuery(Value, frozen=True):
     """A silent node whose BMC, if it has one, should be asked for the power state.
 
     The answer "off" justifies ``ExpireLease(node, renewal, FencedBy.BMC)``. With `may_power_off`,
-    the lease has ended and the node cannot fence itself, so the leader may ban the node's renewals
-    and cut the power.
+    the node has been silent for longer than its lease lasts, and cannot fence itself. The leader
+    may then ban the node's renewals and cut the power.
     """
 
     node: str
@@ -32,7 +32,7 @@ class BmcQuery(Value, frozen=True):
 
 
 def fencing_wait_ms(lease: LeaseRecord, timings: HaTimings) -> int:
-    """Return the silence after which the armed guests of a self-fencing node have stopped."""
+    """Return the longest time from a node's last renewal until it has fenced its armed VMs."""
     return lease.fenced_after_ms + timings.margin_ms
 
 
@@ -77,9 +77,10 @@ def plan_bmc_queries(state: ClusterState, watch: LeaseWatch, timings: HaTimings)
 def _overdue_leases(
     state: ClusterState, watch: LeaseWatch, timings: HaTimings
 ) -> Iterator[tuple[LeaseRecord, int]]:
-    """Yield the overdue lease of each node with armed VMs, together with the node's silence.
+    """Yield each lease that may need a BMC query or an expiry, with its node's silence.
 
-    The grace period after a host shutdown or a cluster outage is subtracted from the silence.
+    Nodes without armed VMs are skipped. The grace period after a host shutdown or a cluster outage
+    is subtracted from the silence.
     """
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:

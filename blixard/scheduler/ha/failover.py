@@ -3,7 +3,7 @@
 The leader, a VM's status and ``blixard cluster ha plan`` all use `assign_vm`, so their results
 agree.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def _overhead_seconds(migration: OperationRecord) -> float:
     An example is the time to start QEMU.
 
     Time in the queue and in failed attempts is excluded, because it does not predict the next
-    migration. That time cannot be excluded for records from older versions, which lack
+    migration. That time cannot be excluded for records from older Blixard versions, which lack
     `sent_at_ms`. The result is therefore also capped.
     """
     took = (migration.since_ms - (migration.sent_at_ms or migration.created_at_ms)) / 1000

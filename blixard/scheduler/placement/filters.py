@@ -55,9 +55,9 @@ class NodeChoice(Generic[T]):
     """The result of `choose_node`.
 
     `node` is the best node that can take the VM, and `result` is the result of `check_node` for
-    that node. They are '' and None if no node can take the VM. `alternatives` are further suitable
-    nodes, best first, and `refusals` has the error of each unsuitable node. Both cover only the
-    nodes that were evaluated.
+    that node. The two fields are '' and None if no node can take the VM. `alternatives` are further
+    suitable nodes, best first, and `refusals` has the error of each unsuitable node. Both cover
+    only the nodes that were evaluated.
     """
 
     node: str = ""

@@ -235,7 +235,7 @@ def soft_affinity_counts(
     """Return each node's score under the VM's soft affinity rules. Lower is better.
 
     A node gains one point for each of the VM's `prefer_apart` groups that has another VM on the
-    node. It loses one point for each such `prefer_together` group.
+    node. The node loses one point for each such `prefer_together` group.
     """
     counts: Counter[str] = Counter()
     for constraint in affinity.group_constraints(state, vm, "prefer_apart"):

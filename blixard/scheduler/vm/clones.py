@@ -84,8 +84,8 @@ def _plan_disk_copy(
 ) -> Cloning | UnsetType:
     """Return the instructions for copying the source's disks.
 
-    Returns UNSET if a plain copy of one disk file is enough. Older versions support only that kind
-    of copy.
+    Returns UNSET if a plain copy of one disk file is enough. Older Blixard versions support only
+    that kind of copy.
     """
     if source.moving is not UNSET:
         raise BlixardError(
@@ -120,8 +120,8 @@ def cloned_volume_name(volume: str, source: str, clone: str) -> str:
     For example, when `web1` is cloned as `web2`, `data` becomes `data-web2` and `web1-data` becomes
     `web2-data`.
 
-    The clone's name is not added as a prefix, because a guest sees only the start of a volume's
-    name (as the disk's serial number), and the volumes would look alike.
+    `data` does not become `web2-data`, because a guest sees only the start of a volume's name (as
+    the disk's serial number). A long added prefix would make the volumes look alike.
     """
     if f"{volume}-".startswith(f"{source}-"):
         return clone + volume.removeprefix(source)

@@ -23,8 +23,8 @@ class Call(Struct, frozen=True, kw_only=True):
       The iterator ends when the caller stops sending. None for other kinds of call.
     - `entry_node`: the node that forwarded the call; empty if the client called this node directly.
     - `address`: the client's IP address; empty on a Unix socket.
-    - `on_accepted`: called when a stream has passed authorization and validation. It may be called
-      more than once.
+    - `on_accepted`: called when a stream has passed authorization and validation. The callback may
+      be called more than once.
     - `backups`: the backups that the request names, once the handler has resolved them (see
       `blixard.services.backup.access`).
     """

@@ -1,7 +1,7 @@
 """Paginates lists. Does no I/O.
 
-A page token is the sort key of the page's last item. It is therefore valid on every node and never
-expires, and items added or removed between two requests do not shift the pages.
+A page token is the sort key of the page's last item. A token is therefore valid on every node and
+never expires, and items added or removed between two requests do not shift the pages.
 """
 
 from __future__ import annotations

@@ -76,8 +76,8 @@ class ClusterPorts:
     """The dependencies of the handlers for membership, joining and certificates.
 
     `membership` is None if the consensus engine does not manage membership. `incarnation` is the
-    cluster's generation number, as this node knows it. It increases each time the cluster is
-    recovered from lost quorum or restored from a backup. `hardware_id` is the setting
+    cluster's generation number, as this node knows it. The number increases each time the cluster
+    is recovered from lost quorum or restored from a backup. `hardware_id` is the setting
     ``node.hardware_id``.
     """
 

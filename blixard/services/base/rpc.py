@@ -43,7 +43,7 @@ class Rpc(Generic[RequestT]):
       that accepts any value of its type needs no rule.
     - `check`: validates the rules that span several fields, after the rules in `fields`.
     - `level`: the feature level (a number that increases with new releases) that every node must
-      support. It is checked before the call is forwarded, because an older node would not
+      support. The level is checked before the call is forwarded, because an older node would not
       understand the call.
     """
 

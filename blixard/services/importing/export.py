@@ -168,7 +168,8 @@ def _archive_head(
     record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
 ) -> bytes:
     # Leave out IP addresses and port forwards, which are specific to this cluster. `stored_spec`
-    # writes the rest in a form that older versions can read, unless the spec uses newer features.
+    # writes the rest in a form that older Blixard versions can read, unless the spec uses newer
+    # features.
     nics = tuple(
         replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
     )

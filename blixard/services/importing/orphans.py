@@ -1,7 +1,7 @@
 """Finds orphans: VMs and volumes that exist on this node but have no record in the cluster.
 
-Orphans appear when a node is removed together with its VMs and later rejoins. Their domains, disks
-and backing images are kept until an operator adopts or discards them.
+Orphans appear when a node is removed together with its VMs and later rejoins. The orphans' domains,
+disks and backing images are kept until an operator adopts or discards them.
 """
 
 from __future__ import annotations

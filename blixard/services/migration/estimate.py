@@ -87,7 +87,7 @@ async def with_data_path(node_ctx: NodeContext, migration: OperationRecord) -> O
     """Return a planned migration with the data path that it would use now.
 
     The data path is either QEMU's native TLS connection or a tunnel through the two nodes' daemons.
-    It stays unknown if the VM's node does not respond.
+    The data path stays unknown if the VM's node does not respond.
     """
     if not (reason := tunnel_reason(node_ctx.state, migration)):
         vm = node_ctx.state.vms.get(migration.vm)

@@ -67,8 +67,8 @@ def _member_state(
     if member_id == status.node:
         return MemberState.READY
     if record.role is MemberRole.AGENT and is_registered:
-        # An agent node is not part of Raft. It copies the log from one other member, and only that
-        # member knows the agent's state.
+        # An agent node is not part of Raft. The agent copies the log from one other member, and
+        # only that member knows the agent's state.
         return MemberState.UNKNOWN
     if member_id not in {*status.configuration.voters, *status.configuration.learners}:
         return MemberState.JOINING

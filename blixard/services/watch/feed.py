@@ -103,8 +103,8 @@ class Feed:
         """Wait until the log grows beyond `index`, or a heartbeat is due.
 
         A heartbeat tells the clients that their rows are current. To a node that is partitioned
-        from the quorum, the cluster also looks idle, but such a node must not send heartbeats. Its
-        rows may be stale, and it would not learn that a client's token was revoked.
+        from the quorum, the cluster also looks idle, but such a node must not send heartbeats. The
+        node's rows may be stale, and it would not learn that a client's token was revoked.
         """
         consensus = self._node_ctx.consensus
         with suppress(TimeoutError):

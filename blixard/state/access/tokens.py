@@ -72,7 +72,7 @@ def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: i
     """
     tokens = state.tokens
     for token in existing:
-        # An older version revoked the token without recording the time, so count from now.
+        # An older Blixard version revoked the token without recording the time, so count from now.
         if token.revoked and not token.expires_at_ms:
             tokens = tokens.insert(token.id, replace(token, expires_at_ms=now_ms))
         elif 0 < token.expires_at_ms <= now_ms - ENDED_RETENTION_MS:

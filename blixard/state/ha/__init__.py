@@ -1,4 +1,4 @@
 """Rules for high availability: leases, arming, and the conditions of an automatic failover.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """

@@ -3,8 +3,8 @@
 The rules read no clock. The leader decides when a lease has ended, and proposes the expiry. If the
 expiry races with a renewal, their order in the log determines the result.
 
-A *sign of life* is a renewal, or another command of the node that counts as a renewal. A VM is
-armed while its node has promised to fence the guest when the node's lease expires.
+A *sign of life* is a renewal, or another command of the node that counts as a renewal. An *armed*
+VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

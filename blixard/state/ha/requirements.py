@@ -1,6 +1,6 @@
 """What a VM needs for high availability: three voters, fencing, and a replica or a shared pool.
 
-A VM is armed while its node has promised to fence the guest when the node's lease expires.
+An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
 
 from __future__ import annotations

@@ -30,7 +30,10 @@ from blixard.state.scope import ScopedState
 RuleResult = tuple[ClusterState, str]
 
 _USAGE_TOTAL = re.compile(r"\b\d+ are (in use|taken)\b")
-"""Matches the usage total in a capacity error. Older versions wrote "taken" for "in use"."""
+"""Matches the usage total in a capacity error.
+
+Older Blixard versions wrote "taken" for "in use".
+"""
 
 
 def node_capacity(state: ClusterState, node: str) -> NodeLoad:

@@ -1,7 +1,7 @@
 """Split brains: a guest kept running on its old host after its VM had failed over.
 
-The finding is part of the old disk's record, because that disk has the diverged writes. It is
-reported until an operator deletes the disk.
+The finding is part of the old disk's record, because that disk has the diverged writes. The finding
+is reported until an operator deletes the disk.
 
 An old disk is the set of files that a VM left on its previous node in a failover.
 """

@@ -65,7 +65,7 @@ def _armed_index(
 ) -> vms_by_node.VmsByNode:
     """Return the index of armed VMs after a VM's record changes from `old` to `new`.
 
-    A VM is armed while its node has promised to fence the guest when the node's lease expires.
+    An *armed* VM is a VM that its node will fence if the node's lease expires.
     """
     index = state.armed_by_node
     if old is not None and old.is_armed:

@@ -1,7 +1,7 @@
 """Serves gRPC server reflection, versions v1 and v1alpha.
 
 Both versions have the same messages under different names. grpcio-reflection supports only v1alpha,
-so its servicer handles both.
+so this module registers the v1alpha servicer under both service names.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Shares a node's UDP port between plain QUIC and the packets for NAT traversal.
 
 The packets for NAT traversal ("path packets") are defined in `blixard.transport.paths.packets`.
-They carry probes and wrapped QUIC datagrams between nodes that can also use a relay.
+Path packets carry probes and wrapped QUIC datagrams between nodes that can also use a relay.
 """
 
 from __future__ import annotations

@@ -48,8 +48,8 @@ class CallAttempts:
 
         If the node has not replied on a transport recently, that transport is probed before use.
         The last remaining transport is never probed. Some calls cannot be retried: uploads, and
-        calls that change something on the node itself (`Effect.LOCAL`). For those calls, the
-        transport is probed even after a recent reply.
+        calls that change the remote node's local, unreplicated state (`Effect.LOCAL`). For those
+        calls, the transport is probed even after a recent reply.
         """
         link = self._links[self._remaining.pop(0)]
         cannot_retry = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD

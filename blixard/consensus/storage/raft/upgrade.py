@@ -4,8 +4,8 @@ Entries keep their indexes and get term 1. The hard state records that the node 
 that term. All entries count as committed, because the old engine acknowledged every synced entry
 and applied its entire log at startup. The newest snapshot is carried over, with the node as the
 only voter. If there is no snapshot, an entry that adds the node as a voter is appended. That entry
-changes nothing on this node. It is for members that join later: they replay the log from an empty
-configuration, and learn of the first voter only from that entry.
+changes nothing on this node. The entry is for members that join later: they replay the log from an
+empty configuration, and learn of the first voter only from that entry.
 
 The old files are unchanged until the new files are durable. The steps are:
 

@@ -36,8 +36,8 @@ OVERLAY_EXPORT = "overlay"
 """The name of the export that reports which blocks the root disk's overlay has allocated.
 
 A non-incremental read uses this export. The export shows the disk's current state and not its state
-at the checkpoint. It may therefore report too many blocks. It never reports too few, because an
-allocated block stays allocated in the overlay, even after a discard.
+at the checkpoint. The export may therefore report too many blocks. It never reports too few,
+because an allocated block stays allocated in the overlay, even after a discard.
 """
 
 _NAME_PREFIX = "blixard-"

@@ -1,7 +1,7 @@
 """Translates libvirt's error for missing UEFI firmware.
 
-libvirt 9.0 selects the firmware when a guest starts. Later versions select it when the domain is
-defined.
+libvirt 9.0 selects the firmware when a guest starts. Later libvirt versions select it when the
+domain is defined.
 """
 
 from __future__ import annotations

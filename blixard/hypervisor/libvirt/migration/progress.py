@@ -45,7 +45,7 @@ class Workload(NamedTuple):
     :param disks: the number of disks that QEMU mirrors.
     :param bitmap_bytes: what QEMU counts as pending for the dirty bitmaps of those disks.
     :param accepts_rate: whether QEMU can be told which rate to assume for the switchover (8.2 and
-        later). Older versions use the rate of the last 100 ms.
+        later). Older QEMU versions use the rate of the last 100 ms.
     """
 
     disks: int = 1

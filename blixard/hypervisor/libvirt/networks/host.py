@@ -1,8 +1,8 @@
 """Prepares the host's networks before a guest uses them.
 
 Every function blocks, may raise libvirtError, and is idempotent. The network behind ``nat`` is a
-transient libvirt network whose metadata names this backend as its owner. It is created when a guest
-needs it and lasts until the host reboots; libvirt never starts it automatically.
+transient libvirt network whose metadata names this backend as its owner. The network is created
+when a guest needs it and lasts until the host reboots; libvirt never starts it automatically.
 """
 
 from __future__ import annotations

@@ -27,7 +27,10 @@ def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBu
 
 
 def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIRTIO) -> Element:
-    """Return a volume's element. Its alias marks it as a Blixard volume and holds its name."""
+    """Return a volume's element.
+
+    The element's alias marks it as a Blixard volume and holds its name.
+    """
     element = Element("disk", type="file", device="disk")
     SubElement(
         element,

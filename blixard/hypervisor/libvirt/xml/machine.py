@@ -1,7 +1,7 @@
 """Writes vCPUs, memory, firmware and the display in domain XML. No I/O.
 
 Source: https://libvirt.org/formatdomain.html. Options that a domain does not use are omitted, so
-that definitions from older versions stay unchanged.
+that definitions from older Blixard versions stay unchanged.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def pin_added_vcpus(domain: Element) -> bool:
     """Mark hot-plugged vCPUs as present from the start. Return whether there were any.
 
     libvirt adds hot-pluggable vCPUs after QEMU has started, but QEMU needs them before it loads a
-    snapshot. It otherwise exits with "Unknown savevm section or instance 'cpu_common'".
+    snapshot. QEMU otherwise exits with "Unknown savevm section or instance 'cpu_common'".
     """
     added = domain.findall("vcpus/vcpu[@enabled='yes'][@hotpluggable='yes']")
     for vcpu in added:

@@ -43,8 +43,8 @@ def _read_addresses(text: str) -> dict[str, str]:
 def parse_mark(attributes: Mapping[str, str]) -> DomainMark:
     """Parse a mark from its attributes.
 
-    A non-numeric revision means that the mark was edited externally. It is read as 0, which is
-    older than any revision, so the next define() repairs the mark.
+    A non-numeric revision means that the mark was edited externally. Such a revision is read as 0,
+    which is older than any revision, so the next define() repairs the mark.
     """
     revision = parse_number(attributes.get("revision", ""))
     return DomainMark(

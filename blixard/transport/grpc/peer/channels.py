@@ -42,8 +42,8 @@ _OPTIONS = (
     ("grpc.max_send_message_length", -1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # Despite its name, this option is the timeout of one connection attempt. It is short so that a
-    # new attempt soon finds a link that has recovered.
+    # Despite its name, this option is the timeout of one connection attempt. The timeout is short
+    # so that a new attempt soon finds a link that has recovered.
     ("grpc.min_reconnect_backoff_ms", 5000),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),

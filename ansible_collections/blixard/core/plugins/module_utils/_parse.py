@@ -7,8 +7,8 @@
 Unambiguous input is accepted. Ambiguous input is rejected with a message that shows how to write
 each possible meaning.
 
-scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
-only the standard library, and run on the Python versions of Ansible's managed hosts.
+scripts/write-generated copies this file verbatim into the Ansible collection. This file must
+therefore use only the standard library, and run on the Python versions of Ansible's managed hosts.
 """
 
 from __future__ import annotations

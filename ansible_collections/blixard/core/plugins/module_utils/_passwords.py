@@ -4,8 +4,8 @@
 
 """Hashes a guest's password for /etc/shadow, so that the password itself is never sent.
 
-SHA-512-crypt is the strongest format that every cloud-init version recognizes as a hash. It is
-implemented here because Python 3.13 has no crypt module, and the Ansible collection must not use
+SHA-512-crypt is the strongest format that every cloud-init version recognizes as a hash. The format
+is implemented here because Python 3.13 has no crypt module, and the Ansible collection must not use
 third-party libraries. Source: https://www.akkadia.org/drepper/SHA-crypt.txt
 
 scripts/write-generated copies this file into the Ansible collection.

@@ -4,8 +4,8 @@
 
 """Provides a program that runs on an SSH server and relays its stdin and stdout to a Unix socket.
 
-It is used if the SSH server does not forward Unix sockets, and by clients that run the ssh command.
-scripts/write-generated copies this file verbatim into the Ansible collection.
+The program is used if the SSH server does not forward Unix sockets, and by clients that run the ssh
+command. scripts/write-generated copies this file verbatim into the Ansible collection.
 """
 
 from __future__ import annotations
