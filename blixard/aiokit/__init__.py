@@ -9,7 +9,7 @@ Four helpers run blocking calls in a thread. They differ in how they handle canc
 - `blixard.aiokit.blocking` waits for the call to finish.
 - `blixard.aiokit.dedicated_thread` interrupts the call and then waits for it.
 - `blixard.aiokit.abandonable` returns immediately and leaves the call running.
-- `blixard.aiokit.call_threads` does the same with a fixed number of threads, for repeated calls.
+- `blixard.aiokit.call_threads` also leaves the call running, but reuses a fixed number of threads.
 
 For example, `in_thread(open_file, undo=close_file)` runs `open_file` in the default executor and
 returns the file. If the caller is cancelled meanwhile, `in_thread` waits for `open_file`, passes

@@ -15,8 +15,8 @@ THREADS = 32
 """The size of the default executor, whose threads are created on demand.
 
 Python's default is six threads on two cores. A call on a hung mount occupies its thread
-indefinitely. With so few threads, two storage pools on one failed server could stall the whole
-node.
+indefinitely. With so few threads, two storage pools that are mounted from a failed file server
+could occupy all threads and stall the node.
 """
 
 

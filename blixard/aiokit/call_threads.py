@@ -51,5 +51,5 @@ class CallThreads:
                 future.set_exception(error)
             else:
                 future.set_result(result)
-            # Release the call and its result now, and not when the next call arrives.
+            # Drop these references, which would otherwise stay alive until the next call arrives.
             del item, future, function

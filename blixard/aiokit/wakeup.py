@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Wakeup:
-    """An `asyncio.Event` for a single waiter on one event loop, at half the cost.
+    """Like `asyncio.Event`, but twice as fast and limited to one waiter on one event loop.
 
     Intended for tasks that are woken thousands of times per second.
     """

@@ -8,9 +8,10 @@ from operator import is_
 from typing import Protocol, TypeAlias
 
 WatchedValues: TypeAlias = Callable[[], tuple[object, ...]]
-"""Returns the immutable values that a watcher depends on. Values are compared by identity.
+"""A function that returns the immutable objects that a caller of `Watermark.watch` depends on.
 
-The function is called synchronously on every advance, so it must be fast and must not raise.
+The objects are compared by identity. Every increase of the counter calls the function
+synchronously, so it must be fast and must not raise.
 """
 
 
@@ -63,8 +64,9 @@ class Watermark:
 
         The iteration ends when the watermark is closed.
 
-        If `watched` is given, yield only when its result has changed too. This filter saves time,
-        because calling `watched` is cheaper than waking a task that has nothing to do.
+        If `watched` is given, an increase is yielded only if the result of `watched()` has also
+        changed. This filter saves time, because calling `watched` is cheaper than waking a task
+        that has nothing to do.
         """
         return self._watch_all() if watched is None else self._watch_values(watched)
 
