@@ -9,10 +9,10 @@ Writing a backup proceeds as follows:
 
 1. `BackupStores.open_store` starts a thread for the job. A separate process does the file IO
    (`blixard.backups.store_io`).
-2. The writer takes a lease (`blixard.backups.lease`), which keeps pruning from removing the packs
+2. The job takes a lease (`blixard.backups.lease`), which keeps pruning from removing the packs
    that the new backup reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
-4. `blixard.backups.chunks` skips chunks that the store has and writes the rest to new packs.
+4. `blixard.backups.chunks` skips chunks that are already stored, and writes the rest to new packs.
 5. The manifest is written last, so a backup appears only when it is complete.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.

@@ -1,7 +1,7 @@
 """Finds and deletes VM backups in a store. Callers are responsible for authorization.
 
 A backup's label is the VM name, VM UUID and backup ID in the file name of the backup's manifest.
-The manifest lists the backup's chunks of data, which backups can share.
+The manifest lists the backup's chunks of data, and several backups can share a chunk.
 """
 
 from __future__ import annotations

@@ -28,10 +28,10 @@ class ChunkStore:
     """One reader's or writer's view of the chunks in a store.
 
     A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
-    `intact_packs`. A writer first takes a lease, which announces the writer to pruning. The writer
-    then scans the store, and `intact_packs` gets the packs that are neither damaged nor retired.
-    Pruning does not remove those packs until the lease ends. With `verify_reused` set, a chunk is
-    also read and verified before it is reused.
+    `intact_packs`. Those are the packs that were neither damaged nor retired when the store was
+    scanned. A writer takes a lease on the store before the scan, so that pruning keeps those packs
+    until the lease ends. With `verify_reused` set, a chunk is also read and verified before it is
+    reused.
 
     :param lease: None for read-only use.
     """
@@ -79,8 +79,8 @@ class ChunkStore:
     def ignore_packs_without_table(self) -> None:
         """Stop reading from packs whose table of chunks is damaged.
 
-        This node's cached index may still list the chunks of such a pack. No other node could find
-        those chunks, so they must count as lost.
+        This node's cached index may still list the chunks of such a pack. A node without that cache
+        could not find the chunks, so they must count as lost.
         """
         for pack in marks.damaged_packs(self.directory) & self.pack_sizes.keys():
             try:

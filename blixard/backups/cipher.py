@@ -29,7 +29,7 @@ class Cipher:
     """How many bytes `encrypt` adds."""
 
     def digest(self, data: bytes | memoryview) -> bytes:
-        """Return the digest that names a chunk, or protects a part of a manifest or pack."""
+        """Return the digest that names a chunk, or is the checksum of a manifest or pack table."""
         return blake3(data).digest()
 
     def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes | memoryview:

@@ -118,8 +118,8 @@ def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> No
 def check_known_damage(chunks: ChunkStore, content: StoredContent) -> None:
     """Check `content` for known damage.
 
-    A data chunk is assumed to be readable if it is in a pack without known problems. Only the other
-    data chunks are read.
+    A data chunk is assumed to be readable if it is in one of `chunks.intact_packs`. All other data
+    chunks are read to check them.
 
     :raises CorruptDataError: if one of those chunks cannot be read.
     """
@@ -199,7 +199,7 @@ def read_blocks(
 ) -> list[bytes | None]:
     """Return up to `count` consecutive blocks: None if unwritten, and b'' for a block of zeros.
 
-    The result stops at the end of the block list that has the block `first`.
+    The result stops at the end of the block list that covers block number `first`.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
@@ -210,7 +210,7 @@ def read_blocks(
     blocks: dict[bytes, bytes | None] = {UNWRITTEN: None, ZEROS: b""}
     blocks |= chunks.read(list(set(entries) - blocks.keys()))
     # Stop before a damaged block, and raise only if that block is the first of the request. The
-    # later blocks may be read-ahead that belongs to another file.
+    # later blocks may be only read-ahead, which the guest file being read does not need.
     readable = list(takewhile(blocks.__contains__, entries))
     if not readable:
         raise CorruptDataError("has chunks that are missing or damaged")

@@ -5,7 +5,7 @@
     blixard-store.json       marks the directory as a store; holds its format, ID and key ID
     backups/NAME.UUID.ID     a manifest, written after all packs that it needs
     packs/ab/ab12...-000000  a pack
-    work/                    leases, marks and the scrub's progress; need not be copied
+    work/                    leases, marks and scrub progress; a copy of the store may omit it
 
 A manifest describes one backup, and a pack holds chunks of backup data. Files outside `work` are
 immutable. Files whose names do not follow this layout are ignored.
@@ -51,8 +51,8 @@ class _Marker(msgspec.Struct, omit_defaults=True):
 class StoreDirectory:
     """An existing store directory.
 
-    :param heartbeat: called between the steps of long work; it may raise to abort the work.
-    :param cipher: built from this node's key for the store.
+    :param heartbeat: called between the steps of a long operation, and may raise to abort it.
+    :param cipher: built from this node's encryption key for the store.
     :raises BlixardError: FAILED_PRECONDITION if the store is missing, has an unusable marker file
         (blixard-store.json), or does not match the key.
     """

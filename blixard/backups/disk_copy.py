@@ -1,7 +1,7 @@
 """Copies a disk into a backup store, block by block.
 
-An interrupted copy can be resumed. It then copies the remaining blocks and the blocks that have
-changed in the meantime, which a dirty bitmap tracks. In the store, a block list holds the digests
+An interrupted copy can be resumed. The resumed copy reads the remaining blocks, plus the blocks
+that a dirty bitmap reports as changed in the meantime. In the store, a block list holds the digests
 of 256 consecutive blocks.
 """
 
@@ -59,8 +59,8 @@ class DiskCopy:
         self._size_bytes = size
         if not reader.incremental or old is None or old > size:
             self._lists, self._dirty, self.incremental = {}, {}, False
-            # The reader reports only the changes since an earlier state of the disk. The store does
-            # not have that state, so the complete disk must be read.
+            # An incremental reader reports only changes. Here there is no stored disk to apply them
+            # to, or the disk has shrunk, so the complete disk must be read.
             if reader.incremental:
                 self._mark_dirty(Extent(0, size))
         elif old < size and old % BLOCK_BYTES:  # the last block has grown

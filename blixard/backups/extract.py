@@ -89,7 +89,7 @@ class _Extraction:
         )
 
     async def _write_image(self, target: int, image: Image) -> None:
-        """Write the image as a raw disk, on top of which the root disk's blocks are written."""
+        """Write the base image as a raw disk. The caller then overlays the root disk's blocks."""
         if image.format is ImageFormat.RAW:
             await self._write(target, image.content)
             return
@@ -145,7 +145,8 @@ def _write_runs(fd: int, runs: list[tuple[int, bytes | int]]) -> None:
         if isinstance(run, bytes):
             write_all(fd, run, offset)
         elif next_data(fd, offset, offset + run) < offset + run:
-            # Write a run of zeros only where the zeros must replace the base image's data.
+            # `run` is the length of a run of zeros. A hole already reads as zeros, so write the run
+            # only if it overlaps data of the base image.
             write_all(fd, bytes(run), offset)
 
 

@@ -1,8 +1,8 @@
 """Reads a backup store's known damage and saves the progress of its scrub. Every function blocks.
 
-A scrub is the periodic verification of the store's packs (data files). This information is kept in
-the store's `work` directory and not in the cluster's state, so that all nodes and clusters that
-share a store see the same health.
+A scrub is the periodic verification of the store's packs (data files). The damage and the progress
+are kept in the store's `work` directory and not in the cluster's state, so that all nodes and
+clusters that share a store see the same health.
 """
 
 from __future__ import annotations

@@ -89,7 +89,10 @@ class ChunkIndex:
             yield row[0], PackEntry(*row[1:])
 
     def mark_needed(self, digests: Iterable[bytes]) -> None:
-        """Mark chunks as needed, in a temporary table that is private to this connection."""
+        """Mark chunks as needed by a backup, so that pruning keeps them.
+
+        The marks are in a temporary table that is private to this connection.
+        """
         with self._db:
             rows = [(digest,) for digest in digests]
             self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)

@@ -1,6 +1,6 @@
 """Creates and reads the key files of encrypted backup stores. Every function blocks.
 
-A key file is an identity file as `age-keygen` writes it.
+A key file holds a private key of the `age` encryption tool, in the format of `age-keygen`.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Implements leases on a backup store. Every function blocks.
 
-A lease is a directory under the store's `work` directory. The lease's holder adds a file to the
-store only by renaming the file out of the lease directory, and removes a file only by renaming it
-into that directory. Both renames fail once the lease directory is gone. Removing the directory
-therefore fences a holder that seems dead: even if the holder is still running, it can no longer add
-or remove files. This fencing needs neither correct clocks nor file system locks.
+A lease tells other nodes that a job is using the store. It is a subdirectory of the store's `work`
+directory. The lease's holder adds a file to the store only by renaming the file out of the lease
+directory, and removes a file only by renaming it into that directory. Both renames fail once the
+lease directory is gone. Removing the directory therefore fences a holder that seems dead: even if
+the holder is still running, it can no longer add or remove files. This fencing needs neither
+correct clocks nor file system locks.
 """
 
 from __future__ import annotations
@@ -101,8 +102,8 @@ class Lease:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check_held()
         self._renew()
-        # Use the modification time of this lease's heartbeat file as the current time. The store's
-        # clock sets the times of all heartbeat files, so the nodes' clocks do not matter.
+        # Use the modification time of this lease's heartbeat file as the current time. The file
+        # server's clock sets the times of all heartbeat files, so the nodes' clocks do not matter.
         now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime
         live_leases = set()
         for name in self._directory.work.list_names():

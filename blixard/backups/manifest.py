@@ -97,8 +97,9 @@ class ManifestBody(Value, frozen=True):
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
     the point in time (tracked by a dirty bitmap) at which the disks were read.
 
-    `user_data` is encrypted with the cluster's key. An encrypted store has `user_data_text`
-    instead, so that a restore needs no key other than the store's.
+    `user_data` is the cloud-init user-data, encrypted with the cluster's key. In an encrypted
+    store, the manifest holds the plaintext in `user_data_text` instead, so that a restore needs no
+    key other than the store's.
     """
 
     spec: dict[str, Any]

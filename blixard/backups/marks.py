@@ -41,7 +41,7 @@ def damaged_packs(directory: StoreDirectory) -> set[str]:
 
 
 def mark_pack_damaged(directory: StoreDirectory, pack: str) -> None:
-    """Mark a pack so that the next backup rewrites its chunks. No effect on a read-only store."""
+    """Mark a pack as damaged, so that backups stop reusing it. No effect on a read-only store."""
     with suppress(OSError):
         files.ensure_directory(directory.work)
         damage_path(directory, pack).create(())
@@ -98,8 +98,8 @@ def have_writers_ended(
 ) -> bool:
     """Return whether every backup that may have reused the retired packs of `token` has ended.
 
-    :param writers: the current write leases. The caller must list them after retiring the packs,
-        because an earlier list could miss a backup that reuses the packs.
+    :param writers: the leases of the running backups. The caller must list them after retiring the
+        packs, because an earlier list could miss a backup that reuses the packs.
     """
     path = directory.work / f"waiting-{token}"
     waiting = _read_lines(path)

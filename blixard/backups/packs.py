@@ -4,8 +4,8 @@ A chunk is at most 64 KiB and is named by its BLAKE3 digest. A pack is::
 
     MAGIC
     the chunks, each uncompressed or as one Zstandard frame
-    for each chunk: its digest (32 bytes) and stored length (4), plus 2**31 if it is compressed
-    the number of chunks (4), and the BLAKE3 of that table (32)
+    the table: for each chunk, its digest (32 bytes) and stored length (4; bit 31 means compressed)
+    the trailer: the number of chunks (4), and the BLAKE3 of the table (32)
 
 Numbers are little-endian. In an encrypted store, each chunk and the table are encrypted separately,
 and all digests are keyed (`blixard.backups.cipher`).

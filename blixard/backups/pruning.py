@@ -48,7 +48,7 @@ class _UnreadableBackupError(Exception):
 
 
 class Pruner:
-    """One pruning run. The caller must hold the only PRUNE lease."""
+    """One pruning run. The caller must hold a PRUNE lease, and no other job may hold one."""
 
     def __init__(self, directory: StoreDirectory, chunks: ChunkStore, lease: Lease) -> None:
         self._directory, self._chunks, self._lease = directory, chunks, lease

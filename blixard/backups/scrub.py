@@ -4,8 +4,8 @@ A scrub reads all packs (the store's data files) in name order, and marks each d
 marker file. Then the scrub assesses the backups: it marks the backups that cannot be restored. That
 step also finds missing packs and damaged manifests.
 
-A large store takes days, so the work is done in time slices. After each slice the position is saved
-in the store, so that any node can continue.
+Scrubbing a large store takes days, so a scrub runs in time slices. After each slice the position is
+saved in the store, so that any node can continue.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ SLICE_SECONDS = 300.0
 REASSESS_MS = 3_600_000
 """How often damaged backups are assessed again.
 
-Backups share chunks, so a new backup of any VM may have stored a lost chunk again.
+Backups share chunks, so a new backup of any VM can repair a damaged backup by storing a lost chunk
+again.
 """
 _CLOCK_SKEW_MS = 600_000
 
@@ -113,7 +114,7 @@ class Scrubber:
                 _log.exception("failed to start a scrub", store=self._name)
 
     async def step(self) -> bool:
-        """Do one slice of the due work; return whether more is left.
+        """Scrub for one time slice and assess the backups, if due; return whether packs remain.
 
         :raises BlixardError: if the store cannot be read or written.
         """
@@ -189,7 +190,7 @@ class Scrubber:
 
 def _has_passed(since_ms: int, now_ms: int, interval_ms: int) -> bool:
     # If `since_ms` is in the future, it came from a wrong clock. Treat the interval as over, so
-    # that the wrong time does not postpone the work.
+    # that the wrong time does not postpone a scrub or an assessment.
     return not -_CLOCK_SKEW_MS <= now_ms - since_ms < interval_ms
 
 

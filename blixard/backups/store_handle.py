@@ -50,7 +50,8 @@ class OpenStore:
 
     The directory and the chunks are opened on first access.
 
-    :param index_path: None to read each pack's table instead of using the cached index.
+    :param index_path: the node's cache of which pack holds each chunk of data. With None, the index
+        is built from the packs for this job only.
     :param owner: identifies this node in the names of its leases.
     :param held_leases: the names of the leases that this process holds.
     :param key_path: the key file of an encrypted store. Each job reads the file again, so a key
@@ -110,7 +111,7 @@ class OpenStore:
             lease.release()
 
     def heartbeat_or_abort(self) -> None:
-        """Report progress.
+        """Record a heartbeat, which shows that the job's thread is not hung.
 
         :raises BlixardError: if the job has been abandoned.
         """

@@ -25,7 +25,7 @@ from blixard.model.syntax.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
 HANDLES_MAX = 64
-"""Concurrent jobs per store. Each has a thread here and a thread in the store's IO process."""
+"""Concurrent jobs per store. Each has a thread in the daemon and one in the store's IO process."""
 CONCURRENT_BACKUPS_MAX = 4
 """Concurrent backups per node and store.
 
@@ -42,7 +42,8 @@ class BackupStores:
     :param indexes: the directory for the node's chunk indexes.
     :param owner: returns a string that identifies this node among all nodes of all clusters.
     :param keys: the key file of each encrypted store.
-    :param old_keys: the key files of other clusters, for decrypting the user-data in their backups.
+    :param old_keys: the cluster key files of other clusters, for decrypting the cloud-init
+        user-data in backups that those clusters made.
     :param on_failure: called on an unexpected exception in a background task.
     """
 
@@ -94,8 +95,8 @@ class BackupStores:
     async def open_store(self, name: str, *, indexed: bool = True) -> AsyncIterator[StoreHandle]:
         """Open a store for one job.
 
-        :param indexed: whether to use the node's cached index instead of reading every pack's
-            table.
+        :param indexed: whether to use the node's cached chunk index. Otherwise a temporary index is
+            built from the store's data files.
         :raises BlixardError: if the name is unknown, or the store is too busy or known to hang.
         """
         name = self.resolve_name(name)
@@ -203,7 +204,8 @@ class BackupStores:
 async def open_directory(path: Path, key: Path | None) -> AsyncIterator[BackupStores]:
     """Provide a directory as the only store, for reading outside a daemon.
 
-    There is no directory for an index, so jobs that read chunks must pass ``indexed=False``.
+    Outside a daemon there is no cached chunk index, so jobs that read chunks must pass
+    ``indexed=False``.
 
     :param path: an absolute path.
     """

@@ -40,8 +40,8 @@ class Verifier:
 
     def find_damage(self, body: ManifestBody) -> str:
         """Return a description of a backup's damage, or '' if it is intact."""
-        # Reading a corrupt chunk marks its file as damaged. `any` would stop at the first error, so
-        # `sum` is used to get all damaged files marked.
+        # Reading a corrupt chunk marks its pack (a data file of the store) as damaged. Use `sum`,
+        # because `any` would stop at the first error and leave other damaged packs unmarked.
         damaged = [
             description
             for description, content in body.contents()
@@ -60,6 +60,7 @@ class Verifier:
                 self._intact_lists[name] = False
                 return False
             wanted = self._chunks_to_read(referenced)
+            # The index's "needed" marks serve here as the set of already verified chunks.
             unverified = wanted - self._chunks.index.filter_needed(list(wanted))
             readable = self._chunks.read(list(unverified))
             self._chunks.index.mark_needed(readable)

@@ -2,8 +2,8 @@
 
 The command is `python -m blixard.backups.browser FD [UID GID]`. FD is the socket to the daemon.
 
-The process starts as the daemon's user, because other users may be unable to read this code. The
-process switches to the sandbox user before it receives any data.
+The process starts as the daemon's user, because other users may lack permission to read Blixard's
+Python files. The process switches to the sandbox user (UID and GID) before it receives any data.
 """
 
 from __future__ import annotations

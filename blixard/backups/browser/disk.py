@@ -1,4 +1,4 @@
-"""Assembles a disk from the blocks that the daemon sends."""
+"""Reads a backed-up disk inside the sandbox, by requesting its blocks from the daemon."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ _CACHED_BLOCKS = 512
 
 
 class StoredFile:
-    """A disk or an image file in the backup.
+    """A disk in the backup, or the file of its backing image if `is_image` is set.
 
     :param fetch: sends a request to the daemon, and returns the reply.
-    :param read_base: returns a range (offset, length) of the disk's backing image, from which
-        unwritten blocks are read. Without a backing image, unwritten blocks are zeros.
+    :param read_base: takes an offset and a length, and returns those bytes of the backing image. It
+        supplies the blocks that the guest never wrote. If None, those blocks are zeros.
     """
 
     def __init__(
@@ -29,7 +29,7 @@ class StoredFile:
         self._cache: OrderedDict[int, bytes | None] = OrderedDict()
 
     def read(self, offset: int, length: int) -> bytes:
-        """Return a range, with zeros beyond the end."""
+        """Return `length` bytes from `offset`. Bytes beyond the end of the file are zeros."""
         parts, end = [], offset + length
         while offset < end:
             number, start = divmod(offset, BLOCK_BYTES)

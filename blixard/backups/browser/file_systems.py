@@ -97,7 +97,8 @@ class FileSystem:
         """Return the entries of a directory, sorted by name.
 
         Each name is a single path component and occurs once, even in a manipulated file system.
-        Otherwise an archive could make tar write outside its target directory.
+        The names go into tar archives, where a slash or a duplicate could make tar write outside
+        its target directory.
         """
         found: dict[bytes, Inode] = {}
         for entry in self._tsk.open_dir(inode=directory.number):
@@ -118,12 +119,12 @@ class FileSystem:
 
     def link_target(self, link: Inode) -> bytes:
         """Return the target of a symbolic link."""
-        # TSK provides no target for a long link on ext4, where the target is the file's content.
+        # ext4 stores a long target as the link's content, and TSK then leaves `meta.link` empty.
         target: bytes | None = self._tsk.open_meta(link.number).info.meta.link
         return (target or next(self.content(link), b""))[:_LINK_BYTES_MAX]
 
     def describe(self, inode: Inode) -> VmBackupFile:
-        """Return the public description of a file."""
+        """Return the description of a file that the API returns."""
         target = self.link_target(inode) if inode.kind is FileKind.SYMLINK else b""
         return VmBackupFile(
             name=inode.name.decode(errors="replace"),
@@ -167,7 +168,7 @@ class FileSystem:
 
 
 def find_partitions(disk: Disk) -> list[tuple[VmBackupPartition, FileSystem | None]]:
-    """Return the partitions, numbered as in Linux. A disk without a table is partition 1."""
+    """Return the partitions, numbered as in Linux. An unpartitioned disk counts as partition 1."""
     partitions = []
     for number, offset, size_bytes in _partition_table(disk) or [(1, 0, disk.get_size())]:
         file_system = _open_file_system(disk, offset)

@@ -23,9 +23,9 @@ Blocks = list[bytes | None]
 
 
 class Job(msgspec.Struct, frozen=True):
-    """The daemon's first message.
+    """The daemon's first message, which names the path to list or read.
 
-    :param image_format: the format of a root disk's backing image; '' for a volume.
+    :param image_format: the format of a root disk's backing image; '' for a disk without one.
     :param partition: 0 for the largest partition.
     :param wants_content: whether to send the content of `path` instead of a listing.
     """
@@ -38,7 +38,7 @@ class Job(msgspec.Struct, frozen=True):
 
 
 class ReadBlocks(msgspec.Struct, frozen=True, tag=True):
-    """Asks for consecutive blocks of the disk, or of its image file."""
+    """Asks for consecutive blocks of the disk, or of its backing image's file if `of_image`."""
 
     of_image: bool
     first: Annotated[int, msgspec.Meta(ge=0)]

@@ -1,7 +1,7 @@
 """Reads the virtual disk of a qcow2 image that has no backing file.
 
 Source: QEMU, docs/interop/qcow2.txt. QEMU's own tools need the complete image in a file, whereas
-this reader fetches only the clusters that a job touches.
+this reader fetches only the clusters that the caller reads.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ZSTD = 1
 class Qcow2Reader:
     """Reads a qcow2 image. The methods raise ValueError if the image is damaged.
 
-    :param read_file: returns a range (offset, length) of the image file.
+    :param read_file: takes an offset and a length, and returns those bytes of the image file.
     """
 
     def __init__(self, read_file: Callable[[int, int], bytes]) -> None:

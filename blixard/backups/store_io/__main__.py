@@ -31,7 +31,8 @@ IDLE_SECONDS = 30.0
 def main() -> None:
     """Serve connections until the daemon closes the control socket."""
     # Ignore stop signals. systemd or a terminal sends them to both the daemon and this process, but
-    # the daemon needs this process during shutdown in order to release its leases.
+    # the daemon needs this process during shutdown to remove the daemon's lease files from the
+    # store.
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))

@@ -29,7 +29,7 @@ class IoProcess:
             may_hang=True,
         )
         # The callbacks have nothing to do. The only message from the process is Idle, which the
-        # supervisor handles, and each connection notices by itself when the process exits.
+        # supervisor handles, and a caller learns of the process's exit when its socket closes.
         self._supervisor = Supervisor(
             self._kind,
             self._start,
@@ -39,7 +39,7 @@ class IoProcess:
         )
 
     async def attach(self, connection: socket.socket) -> None:
-        """Pass a socket to the process, which then serves it.
+        """Pass a socket to the process, which then answers the requests on that socket.
 
         :raises BlixardError: if the process cannot be started or has exited.
         """

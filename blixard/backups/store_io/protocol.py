@@ -25,7 +25,7 @@ _LENGTHS = struct.Struct("<IQ")
 class Connect(Message, frozen=True):
     """Asks the IO process to serve the socket that is attached to this control message.
 
-    The first message after the process starts has no socket attached.
+    This message is also sent once without a socket, as the startup message of a new process.
     """
 
 
