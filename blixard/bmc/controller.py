@@ -23,7 +23,8 @@ class CheckResult(NamedTuple):
 async def check(login: Login, host_ids: Sequence[str]) -> CheckResult:
     """Check that the BMC belongs to a host that is known to be running.
 
-    The BMC must report one of the `host_ids`, and must report that the power is on.
+    The BMC must report one of the `host_ids` (the host's UUID and serial number), and must report
+    that the power is on.
     """
     if not host_ids:
         return CheckResult(
@@ -45,8 +46,8 @@ async def check(login: Login, host_ids: Sequence[str]) -> CheckResult:
 async def is_off(login: Login, hardware_id: str) -> bool:
     """Return whether the host with this ID is off.
 
-    The ID is compared again, because the address may have passed to another BMC since `check`
-    verified the BMC.
+    The BMC must still report this ID, because its network address may have been reassigned to
+    another host's BMC since `check` ran.
 
     :raises BlixardError: UNAVAILABLE if the BMC gives no answer, or belongs to another host.
     """

@@ -45,7 +45,10 @@ async def power_off(login: Login) -> None:
 
 
 def agent_input(login: Login, action: str) -> str:
-    """Return the agent's standard input. The agent removes one pair of quotes from each value."""
+    """Return the agent's standard input.
+
+    Each value is quoted, because the agent removes one pair of quotes from each value.
+    """
     settings = login.settings
     options = {
         "action": action,

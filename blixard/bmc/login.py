@@ -38,7 +38,7 @@ class Login:
         return f"[{address}]" if ":" in address else address
 
     def error(self, detail: str) -> BlixardError:
-        """Return the error for a failed exchange. `detail` may be untrusted output."""
+        """Return the error for a failed BMC request. `detail` is untrusted and is sanitized."""
         text = " ".join(detail.replace(self.password, "***").split())
         text = "".join(filter(str.isprintable, text))[:_MESSAGE_LENGTH_MAX]
         return BlixardError(Code.UNAVAILABLE, f"BMC {self.settings.address}: {text}")
@@ -62,7 +62,8 @@ async def run_program(
 ) -> Finished:
     """Run a program from the system's directories.
 
-    The daemon's environment is not inherited, so the login never passes through an HTTP proxy.
+    The daemon's environment is not inherited, so its proxy variables cannot send the BMC's password
+    through an HTTP proxy.
 
     :raises BlixardError: UNAVAILABLE if the program is missing or does not finish in time.
     """
