@@ -7,7 +7,7 @@ begins with a verb, further paragraphs, and an ``Examples:`` block.
 
 ``blixard vm start web1`` takes these steps:
 
-1. `blixard.cli.loader` imports the module that the tree names, and typer parses the arguments.
+1. `blixard.cli.loader` imports the module of that command, and typer parses the arguments.
 2. `blixard.cli.base.options` merges the shared options, and asks for confirmation if required.
 3. `blixard.cli.base.runner` runs the command's coroutine with a `blixard.cli.base.session.Session`.
 4. The command calls `start_vm` on the session's client, and waits until the VM is running.

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 
 class Command(NamedTuple):
-    """A command that `module`, a submodule of `blixard.cli`, defines with ``@command``.
+    """A command. `module` is the submodule of `blixard.cli` that defines it with ``@command``.
 
     `summary` repeats the first line of the command's help. Top-level commands set it, so that
     ``blixard --help`` imports no command module.

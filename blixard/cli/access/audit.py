@@ -110,7 +110,7 @@ async def history(
 ) -> None:
     """List who changed a VM, and when.
 
-    Everyone who can see the VM can read its history. Denied calls and deleted VMs are only in
+    Everyone who can see the VM can read its history. For denied calls and deleted VMs, use
     'blixard audit list'.
 
     Examples:

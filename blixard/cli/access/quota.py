@@ -134,5 +134,5 @@ def _usage_cells(
 
 
 def _format_size(mib: int) -> str:
-    """Format a size exactly, unless the rounded form is shorter."""
+    """Return the shorter of a size's exact and rounded forms, or the exact form on a tie."""
     return min(format_mib(mib), format_bytes(mib << 20), key=len)

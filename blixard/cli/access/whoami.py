@@ -25,8 +25,9 @@ async def whoami(
 ) -> None:
     """Show your identity, role and permissions.
 
-    The permissions come from your role and tenants. Policies can allow or deny single methods: -o
-    json lists the methods that you may call, and --vm shows the decisions for one VM.
+    The permissions come from your role and tenants. Policies can also allow or deny individual API
+    methods. Use -o json to list the methods that you may call, and --vm to see which methods are
+    allowed on one VM.
 
     Examples:
         blixard whoami

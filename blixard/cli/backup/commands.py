@@ -58,8 +58,9 @@ async def create(
     VMs are backed up one at a time. A VM that fails or does not exist does not prevent the other
     backups. A backup is incremental if possible, and every backup can be restored on its own.
 
-    The result shows how much of the VM's own disks was read, and how much the store grew. A first
-    backup can write more than it reads, because the store also receives the VM's image.
+    The result shows how much was read from the VM's disks, excluding the base image, and how much
+    the store grew. A first backup can write more than it reads, because the store also receives the
+    base image.
 
     Examples:
         blixard vm backup create web1
@@ -330,9 +331,9 @@ async def restore(
 ) -> None:
     """Restore a VM from a backup.
 
-    The VM is created on the node that accesses the store, and stays stopped unless you pass
-    --start. To start a VM from its replica after a host failure, use 'blixard vm recover' instead:
-    a replica is usually newer, and needs no copying.
+    The VM is created on the node that reads the backup (see --node), and stays stopped unless you
+    pass --start. To start a VM from its replica after a host failure, use 'blixard vm recover'
+    instead: a replica is usually newer, and needs no copying.
 
     Examples:
         blixard vm backup restore web1 --name web1-yesterday

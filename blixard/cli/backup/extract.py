@@ -45,8 +45,9 @@ async def extract(
 ) -> None:
     """Restore a backup to disk images, without a cluster.
 
-    This command reads the store's directory on this machine, and needs only the store's key. The
-    command writes each disk as a sparse raw image, and the VM's definition as vm.json.
+    This command reads the store's directory on this machine, and needs no daemon. An encrypted
+    store needs --key. The command writes each disk as a sparse raw image, and the VM's definition
+    as vm.json.
 
     Examples:
         blixard vm backup extract /mnt/nas/blixard --key nas.key
@@ -95,7 +96,7 @@ def _choose(listing: BackupListing, name: str) -> VmBackup:
     """Return the newest backup.
 
     Raise an error if a newer backup is unreadable, or if several VMs have had the name, because the
-    user may then expect another backup.
+    user may then have meant a different backup from the newest readable one.
     """
     newest = listing.backups[-1] if listing.backups else None
     for label, problem in listing.unreadable.items():

@@ -101,9 +101,8 @@ async def set_(
 ) -> None:
     """Create or change a backup schedule.
 
-    Settings that you do not give are unchanged. A new schedule keeps all its backups. If you give
-    --keep options, the schedule keeps the backups that match at least one of them, and deletes its
-    other backups.
+    Settings that you do not give are unchanged. By default, a schedule never deletes a backup. With
+    --keep options, the schedule deletes each of its backups that no --keep option retains.
 
     Examples:
         blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7

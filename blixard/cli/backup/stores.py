@@ -24,7 +24,7 @@ from blixard.model.vm_backup import VmBackupStore
 async def prune(session: Session, store: Store = "", node: StoreNode = "") -> None:
     """Free the space in a store that no backup uses.
 
-    Failed backups can leave such data behind. No backup is deleted. To apply a schedule's
+    Failed backups can leave unused data behind. No backup is deleted. To apply a schedule's
     retention, use 'blixard vm backup schedule prune'.
 
     Examples:
@@ -76,7 +76,8 @@ async def init(
     """Initialize a directory as a backup store.
 
     Run this once for each store, while its file system is mounted. The store is encrypted if
-    the node's setting backup.keys has a key for it. Encryption cannot be turned on or off later.
+    the node's setting backup.keys names an encryption key for the store. Encryption cannot be
+    turned on or off later.
 
     Examples:
         blixard vm backup init nas
@@ -103,7 +104,7 @@ async def keygen(
 ) -> None:
     """Create a key file for an encrypted backup store.
 
-    This command needs no cluster. Copy the file to each node, and name it in the setting
+    This command needs no cluster. Copy the file to each node, and add its path to the setting
     backup.keys. Keep another copy outside the cluster: without the key, no backup can be restored.
 
     Examples:

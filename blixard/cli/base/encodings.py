@@ -14,7 +14,7 @@ def tolerate_encoding_errors() -> None:
     """Make the standard streams tolerate encoding errors.
 
     Output that the terminal cannot show is escaped, and undecodable input does not abort a prompt.
-    A stream that the caller has closed is replaced by /dev/null.
+    A stream that was closed when the program started is replaced by /dev/null.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

@@ -37,7 +37,7 @@ class CommandError(Exception):
 class MultiTargetError(Exception):
     """The failures, keyed by name, of a command that acts on several targets.
 
-    The targets that are not listed have succeeded.
+    A target, such as a VM, is listed only if it has failed.
     """
 
     def __init__(self, failures: Mapping[str, CommandError]) -> None:

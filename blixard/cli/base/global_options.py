@@ -1,4 +1,7 @@
-"""Defines the options of ``blixard`` itself. Commands also accept them after their own name."""
+"""Defines the options that precede the command, as in ``blixard -o json vm list``.
+
+Except for --version, they can also follow the command (see `blixard.cli.base.options`).
+"""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from typer.core import TyperCommand
 
 Rows = list[tuple[str, str]]
-"""The terms of one section, each with its description."""
+"""The rows of one help section: each is an option, argument or command, and its description."""
 OptionGroups = Mapping[str, str]
 """Maps a heading to its options, which are separated by spaces."""
 

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
 
 _VM_NAME_FIELDS = {"name", "new_name"}
-"""The request fields that can name an existing VM, without their path prefix."""
+"""The request fields that can name an existing VM. ``name`` also stands for ``spec.name``."""
 
 
 async def hint_for(session: Session, error: BlixardError) -> str:
     """Return a suggestion for an error, or ''. May query the daemon for similar names.
 
-    The hint depends on the error's reason and field. The error code is not enough: for example, a
-    web server's 404 and a missing VM have the same code.
+    The hint depends on the error's reason and field. The error code is not enough: for example, an
+    image URL that returns 404 and a missing VM are both NOT_FOUND.
     """
     if error.reason in _BY_REASON:
         return _BY_REASON[error.reason].format(vm=session.vm or "VM", node=session.member or "NODE")
@@ -145,7 +145,7 @@ _LISTINGS = {
 
 
 _NAME_FIELDS = {"name", "vm_name", "image", "clone_of", "new_name"}
-"""The request fields that name a VM, an image or a member, without their path prefix."""
+"""The last components of the field paths that name a VM, an image or a node."""
 
 
 async def _not_found_hint(session: Session, error: BlixardError) -> str:

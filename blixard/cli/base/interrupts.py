@@ -24,7 +24,8 @@ def run(work: Coroutine[Any, Any, None]) -> None:
 def _can_handle_sigint() -> bool:
     """Return whether this process should install its own SIGINT handler.
 
-    A background job must keep ignoring SIGINT, and only the main thread receives signals.
+    The answer is no if SIGINT is ignored, as in a shell's background job, or already has a custom
+    handler. The answer is also no outside the main thread, which alone receives signals.
     """
     has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     return has_default_handler and threading.current_thread() is threading.main_thread()

@@ -27,7 +27,7 @@ _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *([0-9]{1,12})\r\n", re.IGNO
 
 
 class LocalReads:
-    """A transport that sends short read-only calls itself, and others through the HTTP client.
+    """Sends short read-only calls directly, and other calls through the aiohttp-based HTTP client.
 
     If a read gets no well-formed answer, the read is sent again through the HTTP client. Repeating
     is safe, because a read changes nothing. This way, only the HTTP client has to diagnose

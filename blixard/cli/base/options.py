@@ -67,14 +67,15 @@ def command(
     The coroutine's first parameter is a Session.
 
     :param path: the command's words, such as ``vm list``. `blixard.cli.tree` must list it too.
-    :param prompt: a confirmation question, with the command's arguments in braces. The command then
-        accepts --yes. A dry run skips the question.
-    :param prompt_if: if given, the question is asked only when this flag is set.
+    :param prompt: a confirmation question, in which ``{name}`` stands for the argument `name`. The
+        command then accepts --yes. A dry run skips the question.
+    :param prompt_if: the name of a boolean argument. The question is skipped if it is false.
     :param validate: checks the arguments before the question.
-    :param resolve_arguments: fills in the arguments that only the cluster knows, before the
-        question.
+    :param resolve_arguments: queries the cluster for omitted arguments that the question must show,
+        such as the ID of the newest backup.
     :param watchable: whether the command accepts --watch. The command must only read.
-    :param polled: whether --watch must poll, because the output is not part of the cluster state.
+    :param polled: whether --watch polls instead of waiting for the replicated state to change. Set
+        it if the output comes from outside that state.
     :param option_groups: the headings under which the help lists the command's options.
     """
 

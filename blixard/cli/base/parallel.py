@@ -21,7 +21,8 @@ async def run_concurrently(
 ) -> tuple[dict[str, T], dict[str, CommandError]]:
     """Run `action` for each name, and return the results and the failures, keyed by name.
 
-    :param pending: maps each name to its session. Finished names are removed from it.
+    :param pending: maps each name to its session. A name is removed when its action ends, so that
+        the caller can show which names remain.
     """
     slots = asyncio.Semaphore(MAX_CONCURRENCY)
     done: dict[str, T] = {}

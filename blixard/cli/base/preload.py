@@ -13,9 +13,10 @@ def aiohttp() -> None:
     """Import aiohttp without loading the host's CA certificates.
 
     The import normally reads the certificates twice, which takes a fifth of a command's run time.
-    Skipping them is safe: aiohttp uses them only for calls without a TLS context, and the client
-    always passes a context. The environment is restored afterwards, so other code and child
-    processes still find the certificates.
+    Skipping them is safe: aiohttp uses them only for calls without a TLS context, and Blixard's
+    client always passes a context. To skip them, SSL_CERT_FILE points to /dev/null during the
+    import. The variable is restored afterwards, so other code and child processes still find the
+    certificates.
     """
     if "aiohttp" in sys.modules:
         return

@@ -21,10 +21,10 @@ _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 class Session:
     """The context of a running command.
 
-    `vm`, `image` and `member` are the names that the command acts on. After an error, the hint
-    refers to these names. `new_name` is a VM's new name. `failure_code` overrides the exit code for
-    all operational errors. For example, ``vm exec`` needs this because it passes on the exit code
-    of the guest's program.
+    A command sets `vm`, `image` and `member` (a node) to the names that it acts on, so that the
+    hint printed after an error can mention them. `new_name` is a VM's new name. `failure_code`
+    overrides the exit code for all operational errors. For example, ``vm exec`` sets it to 255, so
+    that its own failures differ from the usual exit codes of the guest's program.
     """
 
     def __init__(self, settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""Defines the options for a VM's fields, with help and validation from the VM field table."""
+"""Defines the options for a VM's fields, with help texts from `blixard.model.vm_fields`."""
 
 from __future__ import annotations
 

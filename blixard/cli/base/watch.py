@@ -76,10 +76,11 @@ async def follow(
 
 
 class _Changes:
-    """Waits for changes with a Watch stream.
+    """Waits for changes of the cluster state with the streaming API method Watch.
 
-    While there is no stream, `wait` returns after the interval, so the command is polled. That is
-    the case during an outage, if a policy denies Watch, and with daemons before version 0.12.0.
+    While there is no stream, `wait` returns after the interval, so the command is polled. There is
+    no stream in three cases: the cluster is unavailable, a policy denies Watch, or the daemon is
+    older than 0.12.0.
     """
 
     def __init__(self, session: Session, interval: float) -> None:

@@ -80,8 +80,9 @@ async def set_(
 ) -> None:
     """Set a node's BMC, and check it.
 
-    The command replaces all settings of the BMC. The exit code is 1 if the check fails. The
-    settings are then kept, but the BMC is not used until it passes a check.
+    The command replaces all settings of the BMC. It then checks that the BMC responds and belongs
+    to the node. If that check fails, the exit code is 1. The settings are still saved, but the BMC
+    is not used until it passes a check.
 
     Examples:
         blixard node bmc set node1 --address bmc1.example.com --username blixard \\

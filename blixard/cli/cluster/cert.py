@@ -1,4 +1,4 @@
-"""``blixard cert``: shows and renews member certificates, and shows the CA certificate."""
+"""``blixard cert``: shows and renews node certificates, and shows the CA certificate."""
 
 from __future__ import annotations
 

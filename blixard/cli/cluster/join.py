@@ -1,4 +1,4 @@
-"""``blixard cluster join`` and ``leave``, which run on the host that changes its cluster."""
+"""``blixard cluster join`` and ``leave``, which run on the host that joins or leaves."""
 
 from __future__ import annotations
 
@@ -100,8 +100,8 @@ async def leave(
 ) -> None:
     """Turn a removed host into a new single-node cluster.
 
-    First run 'blixard cluster remove' on another node. A removed host can rejoin the same cluster
-    without this command.
+    First run 'blixard cluster remove' on another node. You do not need 'blixard cluster leave' if
+    the removed host will rejoin the same cluster.
 
     Examples:
         sudo blixard cluster leave

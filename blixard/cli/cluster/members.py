@@ -74,7 +74,7 @@ async def demote(
     """Make a voter a learner or an agent.
 
     The node keeps its VMs. A learner stores the Raft log, but does not count towards quorum. An
-    agent copies the log without taking part in Raft.
+    agent stores no Raft log, and follows the cluster state through another node.
 
     Examples:
         blixard cluster demote node2
@@ -113,8 +113,8 @@ async def locate(
     """Tell this node the new addresses of other nodes.
 
     This is needed only if all nodes changed their addresses at the same time. Otherwise, nodes find
-    each other automatically. The exit code is 1 if a node does not respond at its new address. This
-    node keeps trying that address.
+    each other automatically. The exit code is 1 if a node does not respond at its new address. The
+    address is still recorded, and this node keeps trying it.
 
     Examples:
         blixard cluster locate node2=192.0.2.12 node3=192.0.2.13
@@ -155,9 +155,10 @@ async def remove(
     """Remove a node from the cluster permanently.
 
     The node may be down. The removal is refused if the node has VMs, volumes or the only replica of
-    an image. The removal is also refused if the node has a VM's only replica, and that VM's
-    original disks are lost or cannot be checked. The refusal lists what --data-lost would delete
-    and which VMs would be kept. See docs/operations/disaster-recovery.md.
+    an image. The removal is also refused if the node may hold the last copy of another node's VM:
+    it has the only replica, and the VM's own disks are lost or cannot be checked. The error lists
+    what --data-lost would delete and which VMs would be kept. See
+    docs/operations/disaster-recovery.md.
 
     Examples:
         blixard cluster remove node2

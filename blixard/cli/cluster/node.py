@@ -86,7 +86,10 @@ async def uncordon(session: Session, names: Names) -> None:
 
 
 async def _require_nodes(session: Session, names: list[str]) -> None:
-    """Raise NOT_FOUND if several nodes are named and any of them does not exist."""
+    """Raise NOT_FOUND for unknown nodes, before the command changes any node.
+
+    A single name is not checked here, because the command's own call checks it.
+    """
 
     async def node_list() -> list[str]:
         return [node.name for node in (await session.client.nodes()).nodes]

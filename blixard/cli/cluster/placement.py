@@ -67,8 +67,9 @@ async def placement(
 ) -> None:
     """Show or change overcommit limits and placement strategy.
 
-    Setting any limit enforces all limits, unless you pass --no-enforce. Running guests are not
-    affected, even on a node that exceeds the limits. See docs/guides/placement.md.
+    Setting any limit turns on enforcement of all limits, so a VM that would exceed one is refused.
+    Pass --no-enforce to get only a warning. Running guests are not affected, even on a node that
+    exceeds the limits. See docs/guides/placement.md.
 
     Examples:
         blixard cluster placement

@@ -32,7 +32,8 @@ async def platform(
     The baseline (platform) is a CPU model and a machine type. A guest can migrate live to every
     node that supports its baseline. The baseline is set when the first VM is created, and
     afterwards only --raise changes it. --raise selects the newest baseline that all nodes support.
-    Use it after upgrading all hosts, or after an older host has joined.
+    Use it after upgrading all nodes. Also use it after an older node has joined: despite its name,
+    --raise then lowers the baseline to fit that node.
 
     Existing VMs keep their baseline until you run 'blixard vm update NAME --platform current'.
 

@@ -37,8 +37,8 @@ async def init(
     """Create a relay's certificate, token and configuration.
 
     The certificate comes from a new private CA, so the relay needs no public DNS name. Nodes need
-    the files ca.pem and tokens. If you run the command again, it keeps the existing files, and
-    replaces the certificate only if the names have changed.
+    two of the created files: 'ca.pem' and 'tokens'. If you run the command again, it keeps the
+    existing files, and replaces the certificate only if the names have changed.
 
     Examples:
         blixard relay init --name 203.0.113.7
@@ -67,8 +67,9 @@ async def run(
 ) -> None:
     """Run a relay until it receives SIGTERM.
 
-    The relay admits only clients with a listed peer ID or token. The relay reloads its certificate
-    and these lists when their files change. The unit blixard-relay.service runs this command.
+    The relay admits only clients whose peer ID or token is on its allowlists. The relay reloads its
+    certificate and the allowlists when their files change. The unit blixard-relay.service runs this
+    command.
 
     Examples:
         blixard relay run

@@ -52,7 +52,7 @@ async def status(session: Session) -> None:
 
 
 async def _list_members(session: Session) -> tuple[Member, ...]:
-    """Return the members, or an empty tuple if the consensus engine has no membership."""
+    """Return the members, or an empty tuple if the daemon does not support listing them."""
     try:
         return (await session.client.members()).members
     except BlixardError as error:

@@ -1,4 +1,4 @@
-"""``blixard transport``: shows which transports the members use to reach each other."""
+"""``blixard transport``: shows which transports the nodes use to reach each other."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ Name = Annotated[
 async def status(session: Session, name: Name = "") -> None:
     """Show the transports from a node to the other nodes.
 
-    The output shows which transports work, and counts their calls since the node's daemon started.
-    If a node has a relay, the output also shows the path to each node: direct or through a relay.
-    For the ports that the transports need, see docs/operations/firewall.md.
+    The output shows which transports (gRPC and QUIC) work, and counts their calls since the node's
+    daemon started. If a node has a relay, the output also shows the path to each node: direct or
+    through a relay. For the ports that the transports need, see docs/operations/firewall.md.
 
     Examples:
         blixard transport status node2

@@ -464,7 +464,8 @@ def check_autostart(facts: Facts) -> Iterator[Finding]:
 def check_confinement(facts: Facts) -> Iterator[Finding]:
     """Report the security module (SELinux or AppArmor) that confines guests.
 
-    The report helps with diagnosis, because a file that such a module blocks appears to be missing.
+    This finding is never a problem. It helps with diagnosis, because a denial by such a module can
+    look like a missing file.
     """
     if facts.system.selinux_enforcing:
         yield _ok(

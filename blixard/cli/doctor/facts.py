@@ -172,7 +172,7 @@ class Requirements:
 
 @dataclass(frozen=True, kw_only=True)
 class GuestLogs:
-    """The settings for guests' serial logs, with libvirt's defaults.
+    """The settings for guests' serial logs, which default to libvirt's own defaults.
 
     `problem` explains why the settings could not be read.
     """
@@ -186,7 +186,7 @@ class GuestLogs:
 
 @dataclass(frozen=True, kw_only=True)
 class NativeTlsFacts:
-    """The host's setup for live migration over native TLS.
+    """The host's setup for live migration over QEMU's native TLS.
 
     If `checked` is true, `problem` says what is wrong with the setup. Otherwise it says why the
     setup was not checked.
@@ -202,7 +202,7 @@ class NativeTlsFacts:
 class NetworkFacts:
     """The prerequisites of VM networks.
 
-    `bridges` maps each network to its bridge. `missing` are the networks whose bridge is absent.
+    `bridges` maps each network to its bridge. `missing` lists the networks whose bridge is absent.
     """
 
     dnsmasq: str = ""
@@ -216,7 +216,7 @@ class NetworkFacts:
 class GuardFacts:
     """The guard (the self-fencing service) and the configured watchdog.
 
-    `status` is None if the guard is not running.
+    `status` is None if the guard is not running. `cannot_stop` is the watchdog's nowayout flag.
     """
 
     status: Status | None

@@ -1,7 +1,8 @@
 """Checks the guard and the watchdog, which high availability needs.
 
-The guard is the service that freezes or kills a node's guests when the node's lease expires. The
-watchdog device is never opened here, because opening the device starts its timer.
+The guard is the service that freezes or kills a node's guests when the node cannot renew its lease
+with the cluster, so that the VMs can safely start elsewhere. The watchdog device is never opened
+here, because opening the device starts its timer.
 """
 
 from __future__ import annotations

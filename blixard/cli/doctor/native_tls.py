@@ -32,8 +32,8 @@ def gather(settings: Settings, directory: CertificateDirectory | None = None) ->
 def _permission_problem(directory: CertificateDirectory) -> str:
     """Return what is wrong with the directory's permissions, or ''.
 
-    QEMU reads its private key as a member of the directory's group. Only root may write to the
-    directory, so that no other user can replace the key.
+    The directory holds QEMU's private key, which QEMU reads through the group permissions. Only
+    root may write to the directory, so that no other user can replace the key.
     """
     status = directory.path.stat()
     if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):

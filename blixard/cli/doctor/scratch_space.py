@@ -1,7 +1,7 @@
 """Checks the free space for scratch files.
 
-The guest may overwrite a block while a backup or replication is reading its disks. QEMU then first
-saves the block's old content to a scratch file.
+A backup or replication reads a running guest's disks as they were when it began. Before the guest
+overwrites a block during that time, QEMU saves the block's old content to a scratch file.
 """
 
 from __future__ import annotations

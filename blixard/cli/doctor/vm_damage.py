@@ -8,7 +8,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def check_vm_damage(facts: Facts) -> Iterator[Finding]:
-    """Warn about each damaged VM and replica. The node works, so the command does not fail."""
+    """Warn about each damaged VM and replica. These are only warnings: the node still works."""
     for vm in facts.daemon.vms:
         name, protection = vm.spec.name, vm.status.protection
         if vm.status.disk_damage:

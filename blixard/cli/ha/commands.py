@@ -74,8 +74,8 @@ async def disarm(session: Session, wait: Wait = True) -> None:
     """Turn off automatic failover in the whole cluster.
 
     Until you run 'blixard cluster ha arm', no VM fails over, and a node that loses contact with the
-    cluster does not freeze its guests. Use this before work on the network. The command waits until
-    every node has applied the change to its VMs.
+    cluster does not fence itself by freezing its guests. Use this before network maintenance. The
+    command waits until every node has applied the change to its VMs.
 
     Examples:
         blixard cluster ha disarm

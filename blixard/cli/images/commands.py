@@ -98,8 +98,8 @@ async def verify(
 ) -> None:
     """Check the images on a node against their checksums.
 
-    The exit code is 1 if an image is damaged. No new VM starts from a damaged image replica. The
-    node repairs the replica from another node that has an intact replica. If no node has an intact
+    The exit code is 1 if an image is damaged. No new VM starts from a damaged replica (a node's
+    copy of the image). The node repairs its replica from another node. If no node has an intact
     replica, import the same file again.
 
     Examples:

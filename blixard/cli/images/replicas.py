@@ -104,15 +104,16 @@ async def prefetch(
 ) -> None:
     """Transfer an image to nodes before a VM needs it.
 
-    Unlike a pinned replica, a prefetched replica can be evicted later.
+    A node can later evict a prefetched image to free space. To prevent that, use 'blixard image
+    pin'.
 
     Examples:
         blixard image prefetch debian:12 node2 zone=b
     """
     if not (nodes or cancel):
         raise typer.BadParameter("give a node name, KEY=VALUE or all", param_hint="NODE")
-    # Cancelling needs an explicit version, because the prefetch may be for an older version than
-    # the newest.
+    # With --cancel, do not default to the newest version, because the earlier prefetch may have
+    # been for an older version.
     parts = (
         _split_reference(session, reference) if cancel else await resolve_image(session, reference)
     )

@@ -34,7 +34,8 @@ async def balance(
     """Rebalance the cluster by migrating VMs between nodes.
 
     The plan gives a reason for each migration, and respects the VMs' placement rules. Nothing is
-    migrated while a node is drained, because that node's VMs are expected to return.
+    migrated while a node is drained, because the VMs that left that node are expected to migrate
+    back.
 
     Examples:
         blixard cluster balance --dry-run

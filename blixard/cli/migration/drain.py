@@ -85,7 +85,7 @@ async def drain(
     """Cordon a node and live-migrate its VMs to other nodes.
 
     The drain continues in the cluster if you interrupt this command. Run the same command again to
-    follow it. After the maintenance, run 'blixard node return NODE --uncordon'.
+    see the drain's progress. After the maintenance, run 'blixard node return NODE --uncordon'.
 
     Examples:
         blixard node drain node1 --dry-run

@@ -117,9 +117,9 @@ async def cancel(
 ) -> None:
     """Cancel a migration, drain or rebalance.
 
-    The VM stays on its source node. A migration cannot be cancelled after the switchover. An
-    operation on several VMs starts no further migrations, and a node that was being drained returns
-    to its previous state.
+    A cancelled migration leaves the VM on its source node. A migration cannot be cancelled after
+    the switchover. A cancelled drain or rebalance starts no further migrations, and a node that was
+    being drained returns to its previous state.
 
     Examples:
         blixard operation cancel web1

@@ -86,9 +86,9 @@ async def recover(
 ) -> None:
     """Fail over VMs to their replicas on other nodes.
 
-    Use this when a VM's host or disk is lost. The VM needs replication ('blixard vm update NAME
-    --copies 1'). Writes after the last replication are not in the replica. Any disks that remain on
-    the old host are kept: see 'blixard vm old-disk list'.
+    Use this when a VM's host or disk is lost. Replication must have been enabled for the VM
+    beforehand ('blixard vm update NAME --copies 1'). Writes after the last replication are not in
+    the replica. Any disks that remain on the old host are kept: see 'blixard vm old-disk list'.
 
     For a VM without a replica, use 'blixard vm backup restore'. For a VM on a healthy node, use
     'blixard vm migrate'. See docs/guides/replication.md.
@@ -219,7 +219,8 @@ async def delete(
 ) -> None:
     """Delete old disks.
 
-    Any data that the guest wrote after the last replication is lost permanently.
+    An old disk is what a failover left on the VM's former node. Any data that the guest wrote to it
+    after the last replication is lost permanently.
 
     Examples:
         blixard vm old-disk delete 5f3a9c01

@@ -1,4 +1,4 @@
-"""Formats the status and the plan of high availability."""
+"""Formats the high availability status, and the failover plan for simulated host failures."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _NO_VMS = " no VM has high availability: see 'blixard vm update --ha restart'\n"
 
 
 def details(vm: Vm) -> Iterator[tuple[str, str]]:
-    """Yield the rows of ``vm status`` for a VM with high availability."""
+    """Yield the rows of ``vm show`` for a VM with high availability."""
     if vm.spec.ha is HaMode.NONE:
         return
     yield "ha", f"{vm.spec.ha}, max loss {vm.spec.allowed_loss_seconds} s"
@@ -40,7 +40,7 @@ def format_status(reply: HaStatusReply) -> str:
 
 
 def format_plan(reply: HaPlanReply) -> str:
-    """Format one row for each VM, and a verdict for each host."""
+    """Format one row for each VM, and for each host what would happen if it failed."""
     rows = [
         (
             loss.node,

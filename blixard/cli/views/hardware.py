@@ -38,7 +38,7 @@ def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, .
     """Return the fields in `mask` that the user explicitly set to their default value.
 
     The daemon cannot tell such a field from an omitted one, so it would replace the value with the
-    preset for the guest OS. The request therefore lists these fields.
+    preset for the guest OS. To prevent that, the request that creates the VM lists these fields.
     """
     if spec.os is GuestOs.OTHER and not spec.secure_boot:
         return ()

@@ -61,7 +61,8 @@ def members_details(reply: ListMembersReply) -> str:
 def _explain_no_leader(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
     """Explain why the responding member knows no leader.
 
-    A member that is not the leader reports only itself as ready.
+    Only a leader reports other members as ready, so this function counts the unreachable members
+    instead.
     """
     unreachable = [member for member in members if member.state is MemberState.UNREACHABLE]
     if len(members) > 1 and len(unreachable) == len(members) - 1:

@@ -55,7 +55,7 @@ def node_details(node: Node) -> str:
 
 
 def format_state(node: Node) -> str:
-    """Format a node's state, and mark it if it is unreachable."""
+    """Format a node's state, and add "silent" if the node is unreachable."""
     return f"{node.state.value}, silent" if node.silent_since_ms else node.state.value
 
 

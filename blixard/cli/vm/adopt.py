@@ -152,8 +152,9 @@ async def discard(
 ) -> None:
     """Delete the leftovers of a VM that the cluster no longer has.
 
-    Leftover domains and volumes remain on a host that was removed with --data-lost and has joined
-    again. Their disks are deleted permanently. Domains that Blixard did not create are refused.
+    A host that was removed with --data-lost still has its old domains and volumes when it joins
+    again. This command permanently deletes such a leftover, including its disk. Domains that
+    Blixard did not create are refused.
 
     Examples:
         blixard vm discard web1

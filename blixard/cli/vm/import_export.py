@@ -107,7 +107,8 @@ async def import_(
         blixard vm import web1.tar --name web3 --start
         blixard vm import shop.ova --network lan --dry-run
     """
-    # The name may come from the archive, so validate the other fields with a placeholder name.
+    # Validation needs a VM name. Without --name, the name is read from FILE later, so use a
+    # placeholder here.
     spec, _ = vm_fields.spec_from_options(
         name=name or "archive", vcpus=vcpus, memory_mib=memory, disk_mib=disk, hostname=hostname
     )

@@ -73,7 +73,7 @@ async def update(
     """Change a security group.
 
     --ingress replaces all ingress rules, and --egress replaces all egress rules. Removing a rule
-      ends the connections that only this rule allowed.
+    ends the connections that only this rule allowed.
 
     Examples:
         blixard security-group update web --ingress address=10.0.0.0/8

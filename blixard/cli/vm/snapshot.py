@@ -128,7 +128,8 @@ async def revert(
 ) -> None:
     """Revert a VM to a snapshot, discarding later changes.
 
-    If the snapshot contains no memory, the VM uses its current settings at the next boot.
+    If the snapshot contains no memory, the VM next boots with its current settings, not with the
+    settings that it had when the snapshot was taken.
 
     Examples:
         blixard vm snapshot revert web1 before-upgrade --yes

@@ -120,13 +120,13 @@ async def resize(
 async def move(session: Session, name: Name, pool: Pool) -> None:
     """Move a volume to another storage pool.
 
-    The move continues in the background, also while a guest uses the volume.
+    The move continues in the background, even while a guest uses the volume.
 
     Examples:
         blixard volume move data --pool nas
     """
     # Look the volume up first, so that an unknown name fails with NOT_FOUND. `apply_volume` would
-    # try to create the volume, and ask for a size.
+    # try to create the volume, and fail with a misleading error about the missing size.
     await session.client.volume(name)
     reply = await session.client.apply_volume(name, pool=pool)
     status = "is moving to" if reply.changed else "already has the pool"
