@@ -62,9 +62,9 @@ def parse(text: str) -> Address:
 class Credentials:
     """The credentials for a TLS endpoint: an API token and the cluster's CA certificate (PEM).
 
-    `cert_file` holds a key and a certificate (PEM). Over HTTPS and QUIC, it can be used instead of
-    the token. `caller` is not a credential: it is the name that the client declares for the audit
-    log.
+    `cert_file` holds a key and a certificate (PEM). Over HTTPS and QUIC, that client certificate
+    can replace the token. `caller` is not a credential: it is the name that the client declares for
+    the audit log.
     """
 
     token: str = ""

@@ -80,11 +80,11 @@ class AsyncClient(
         DNS, and ``mdns:`` on the local network.
     :param token: the API token for TLS endpoints.
     :param ca_file: PEM file with the cluster's CA certificate; empty uses the system's trust store.
-    :param cert_file: PEM file with a key and its certificate, which replaces the token for https.
+    :param cert_file: PEM file with a client certificate and its key. Replaces the token for https.
     :param caller: the client's name in the audit log, such as ``AWX job 42``.
     :param members: whether to ask a responding node for the other members' addresses. The client
-        then keeps working even if every address in `endpoint` fails. Members are never learned
-        through a Unix socket.
+        then keeps working even if every address in `endpoint` fails. The client does not ask over a
+        Unix socket.
     :param timeout: the default time limit of a call, in seconds. Uploads, streams and imports have
         no time limit.
     :param wire: a transport to use for all calls, instead of connecting to `endpoint`.

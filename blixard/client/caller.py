@@ -76,10 +76,10 @@ class Caller:
     ) -> AsyncGenerator[Value, None]:
         """Make a SERVER_STREAM or BIDIRECTIONAL call. Closing the iterator cancels the call.
 
-        A read-only (READ) stream that fails after its first item is not retried, because items
-        would be delivered twice. A stream that changes the cluster state (REPLICATED) is retried,
-        because its items only report progress. A call with `inputs` is never retried, because the
-        inputs cannot be replayed.
+        A stream that fails after its first item is not retried, because items would be delivered
+        twice. The exception is a method that changes the cluster state (`Effect.REPLICATED`): its
+        items only report progress, so duplicates are harmless. A call with `inputs` is never
+        retried, because the inputs cannot be replayed.
 
         :raises BlixardError: the last attempt's error.
         """

@@ -34,7 +34,7 @@ class DirectoryCopy(Value, frozen=True):
     """The result of a directory copy: the number of files and links, and their total size.
 
     `left_out` explains each skipped entry, in text that is safe to print. `verified` means that the
-    guest computed the same hash of the archive.
+    archive's hash was also computed in the guest, and matched.
     """
 
     files: int

@@ -16,7 +16,7 @@ _ZEROS = bytes(1 << 20)
 class FileTarget:
     """A download target. Data goes to a temporary file next to `path` until `finish`. Blocking I/O.
 
-    Runs of zeros become holes. The owner must call `finish` or `discard`.
+    Runs of zeros become holes. The caller must end with `finish` or `discard`.
 
     :param overwrite: whether an existing file may be replaced.
     :param mode: the file's permission bits, before the umask is applied.

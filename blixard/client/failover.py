@@ -32,8 +32,9 @@ class Failover:
     """A transport that fails over among API endpoints, and prefers the most recent responder.
 
     A call that is safe to repeat is tried at each endpoint in turn, under the same request ID,
-    until an endpoint responds. Any other call is made only once. Such a call goes to an endpoint
-    that has already responded. If there is none, a health check finds a working endpoint first.
+    until an endpoint responds. A call is not safe to repeat if it streams data to the node, or acts
+    on a single node (`Effect.LOCAL`). Such a call is sent only once, to an endpoint that has
+    already responded. If there is none, a health check finds a working endpoint first.
 
     :param open_wire: creates the client for one endpoint, which connects on first use.
     :param ask_members: whether to ask a responding node periodically for the other members, so that

@@ -96,7 +96,7 @@ class AccessCalls(Calls):
         return present(reply.token, "token")
 
     async def policies(self) -> tuple[Policy, ...]:
-        """List the authorization policies: the built-in policies first, then the operator's."""
+        """List the authorization policies: the built-in policies first, then custom policies."""
         return (await self._unary(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
 
     async def set_policy(self, name: str, text: str) -> g.PolicyReply:

@@ -15,7 +15,7 @@ from blixard.schema.methods import METHODS, Method
 V = TypeVar("V", bound=Value)
 
 WAIT_GRACE = 10.0
-"""Extra seconds that the daemon has to reply after a requested wait has expired."""
+"""Seconds added to the time limit of a waiting call, so that the daemon's timeout comes first."""
 
 _log = logging.getLogger("blixard.client")
 _METHOD_BY_REQUEST = {method.request: method for method in METHODS}

@@ -13,7 +13,7 @@ class BmcCalls(Calls):
     async def set_node_bmc(
         self, name: str, settings: BmcSettings, *, password: str = "", dry_run: bool = False
     ) -> r.NodeBmcReply:
-        """Set a node's BMC. The BMC is unverified until its check, which starts immediately.
+        """Set a node's BMC. It is unverified until it passes a check, which starts immediately.
 
         :param password: may be omitted if no setting other than `settings.power_off` changes.
         """

@@ -52,8 +52,8 @@ class ClusterCalls(Calls):
     ) -> r.PlacementRulesReply:
         """Change the placement rules that `update_mask` names.
 
-        Setting a limit also turns enforcement on. If `update_mask` names `enforced`, the given
-        value applies instead.
+        Setting a limit also sets `enforced`, so that VMs that exceed the limits are refused. To
+        prevent that, name `enforced` in `update_mask` and set it to False.
         """
         request = r.SetPlacementRulesRequest(rules=rules, update_mask=tuple(update_mask))
         return await self._unary(request, r.PlacementRulesReply)
@@ -74,10 +74,10 @@ class ClusterCalls(Calls):
     ) -> AsyncGenerator[AuditEvent, None]:
         """Stream the cluster's audit records that match all filters, in time order.
 
-        Times are Unix time in milliseconds. If a node did not respond, a record with the method
-        ``unread`` names that node. The calls that the node denied are then missing from the stream.
-        With `from_index`, only changes are returned, starting at that Raft log index. A `limit` of
-        0 means no limit, or 1000 records with `newest_first`.
+        Times are Unix time in milliseconds. A denied call is recorded only on the node that denied
+        it. If a node does not respond, its denied calls are missing, and a record with the method
+        ``unread`` names that node. With `from_index`, only changes are returned, starting at that
+        Raft log index. A `limit` of 0 means no limit, or 1000 records with `newest_first`.
         """
         request = r.ListAuditEventsRequest(
             since_ms=since_ms,

@@ -59,10 +59,10 @@ class GuestCalls(Calls):
     ) -> AsyncGenerator[bytes, None]:
         """Attach to a VM's serial console: send the `typed` input and stream the guest's output.
 
-        The stream ends when the guest stops. Closing the returned iterator disconnects. The session
-        stays open when `typed` is exhausted. `force` takes the console over from another session.
-        The session follows the VM through migrations, and calls `on_move` with the name of each new
-        node.
+        The stream ends when the guest stops. To disconnect earlier, close the returned iterator:
+        reaching the end of `typed` does not disconnect. `force` takes the console over from another
+        session. The session follows the VM through migrations, and calls `on_move` with the name of
+        each new node.
         """
         request = r.ConsoleInput(name=name, force=force)
         async with aclosing(
@@ -79,8 +79,8 @@ class GuestCalls(Calls):
     ) -> AsyncGenerator[bytes, None]:
         """Connect to a VM's VNC display: send the RFB data in `sent` and stream the server's data.
 
-        The stream ends when the display disconnects. Closing the returned iterator disconnects. The
-        connection stays open when `sent` is exhausted.
+        The stream ends when the VNC server disconnects. To disconnect earlier, close the returned
+        iterator: reaching the end of `sent` does not disconnect.
 
         :raises BlixardError: CONFLICT if the VM has migrated; the viewer must then reconnect.
         """

@@ -71,8 +71,8 @@ class ImageCopyCalls(Calls):
         """Stream the list of image transfers each time it changes.
 
         With `until_done`, the stream ends when no transfer is pending or a transfer fails. A
-        nonzero `timeout_seconds` also ends the stream after that time. Transfers that are pending
-        in the last item did not complete.
+        nonzero `timeout_seconds` also ends the stream after that time. To find out which transfers
+        did not complete, look for pending transfers in the last item.
         """
         request = r.WatchImageTransfersRequest(
             name=name,

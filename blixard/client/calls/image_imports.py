@@ -31,8 +31,8 @@ _UPLOAD_ATTEMPTS = 3
 class ImageImportCalls(Calls):
     """AsyncClient's methods for importing images.
 
-    `sha256` and `checksum` apply to the source file, in any form that
-    `blixard.model.syntax.checksums` accepts.
+    `sha256` and `checksum` are expected hashes of the source file, before any unpacking or
+    conversion. Both take any form that `blixard.model.syntax.checksums` accepts.
     """
 
     async def upload_image(
@@ -51,7 +51,8 @@ class ImageImportCalls(Calls):
     ) -> r.ImageReply:
         """Upload an image from a local path, or from an open file such as a pipe.
 
-        An interrupted upload of a path resumes from the data that the node has kept.
+        If the source is a path, an interrupted upload resumes after the data that the node has
+        kept.
 
         :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the file is unreadable.
         """
@@ -211,7 +212,10 @@ class ImageImportCalls(Calls):
 
 
 def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
-    """Return the request's `sha256` and `checksum`. Older daemons read only `sha256`."""
+    """Return the values for the request's fields `sha256` and `checksum`.
+
+    A lone SHA-256 always goes into `sha256`, because older daemons read only that field.
+    """
     from_sha256 = checksums.parse(sha256, file_name, "sha256")
     if checksums.is_url(checksum):
         return from_sha256.sha256 or from_sha256.sha512, checksum
@@ -227,7 +231,8 @@ def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, s
 def _require_verified_checksum(image: Image | None, checksum: str) -> None:
     """Raise an error if the daemon imported an image without verifying its SHA-512.
 
-    An older daemon does not know the field `checksum`, and gRPC silently drops unknown fields.
+    An older daemon does not know the field `checksum`, and gRPC silently drops unknown fields. Such
+    a daemon is recognized by a reply without `image.source`.
     """
     if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
         raise BlixardError(

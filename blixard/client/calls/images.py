@@ -73,9 +73,10 @@ class ImageCalls(ImageImportCalls):
         dry_run: bool = False,
         tenant: str = "",
     ) -> r.ApplyVmImageReply:
-        """Bring an image's record to the declared state.
+        """Make an image's record match the arguments, or delete the image if `absent` is set.
 
-        If the image must be imported first, the reply has `needs_content` set.
+        This call transfers no content. If the image must be imported first, the reply has
+        `needs_content` set.
         """
         request = r.ApplyVmImageRequest(
             name=name,

@@ -52,7 +52,9 @@ class MemberCalls(Calls):
     async def leave_cluster(self, *, removed: bool = False, data_lost: bool = False) -> None:
         """Make the connected node start a new cluster.
 
-        The node's old cluster must have removed it.
+        The node must already have been removed from its old cluster. `removed` confirms the removal
+        if the node has not learned of it. `data_lost` accepts the loss of the node's VMs, volumes,
+        images and replicas.
         """
         request = r.LeaveClusterRequest(removed=removed, data_lost=data_lost)
         await self._unary(request, r.LeaveClusterReply)
@@ -62,8 +64,8 @@ class MemberCalls(Calls):
     ) -> tuple[str, Enrolment]:
         """Create an enrolment token, and return its text and its record.
 
-        The text cannot be retrieved later, because the secret is generated locally. See
-        `CreateEnrolmentRequest` for the defaults.
+        The text cannot be retrieved later, because the cluster receives only a hash of the secret.
+        See `CreateEnrolmentRequest` for the defaults.
         """
         cluster = await self._unary(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
         text, stored = enrolment.mint(secrets.token_bytes, cluster.ca_sha256)

@@ -78,10 +78,10 @@ class NodeCalls(Calls):
     ) -> r.PlanReply:
         """Start migrating VMs back to a node.
 
-        By default, a VM migrates back only if this node is its home node, which is the node on
-        which the VM was explicitly placed. If `which` is ALL, the VMs that left during the node's
-        last drain also return. VMs that cannot return are listed in the operation's notes, and stay
-        on their current node.
+        By default, a VM migrates back only if `name` is its home node (the node on which the VM was
+        explicitly placed). If `which` is ALL, the VMs that left during the node's last drain also
+        return. VMs that cannot return are listed in the operation's notes, and stay on their
+        current node.
 
         The call is rejected if the node is cordoned, unless `uncordon` is set. The other parameters
         are as for `drain_node`.

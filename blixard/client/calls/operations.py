@@ -27,7 +27,7 @@ class OperationCalls(Calls):
     ) -> Operation:
         """Start migrating a VM to the node `to`, or to the node that the scheduler chooses.
 
-        :param live: require a live migration. Without it, a stopped VM migrates offline.
+        :param live: refuse a stopped VM, which would otherwise migrate offline.
         :param offline: shut a running guest down for the migration, and restart it on the target.
         :param force: migrate even if advisory checks fail. The operation's notes list the
             overridden checks.
@@ -77,7 +77,7 @@ class OperationCalls(Calls):
     async def follow_operation(self, operation_id: str) -> AsyncGenerator[Operation, None]:
         """Stream an operation's current state and each change, until the operation ends.
 
-        If the reporting node becomes unavailable, the stream continues from the next endpoint.
+        If the connected node becomes unavailable, the stream continues from the next endpoint.
         """
         last: Operation | None = None
         while True:
@@ -107,9 +107,10 @@ class OperationCalls(Calls):
         return _operation_of(await self._unary(r.CancelOperationRequest(id=operation_id), _REPLY))
 
     async def resolve_operation(self, operation_id: str, *, host_is_off: bool) -> Operation:
-        """Finish a migration by resuming the VM on the target. The source host must be off.
+        """Finish a migration whose source host is down, by resuming the VM on the target.
 
-        If the source host is still running, the VM will run twice (split brain).
+        `host_is_off` confirms that the source host is off. If it is still running, the VM will run
+        twice (split brain).
         """
         request = r.ResolveOperationRequest(id=operation_id, host_is_off=host_is_off)
         return _operation_of(await self._unary(request, _REPLY))

@@ -43,10 +43,10 @@ class SessionCalls(Calls):
     ) -> SignInLink:
         """Create a link that signs one browser in to the web UI.
 
-        `role` and `tenants` narrow the caller's access. `valid_for_seconds` 0 means 60. `url` is
-        where the browser reaches a node. The default is the setting ui.url. Without that setting,
-        the client's endpoint is used if the client has a single endpoint and that endpoint uses
-        HTTPS. Otherwise the node's own address is used.
+        `role` and `tenants` give the session less access than the caller has. `valid_for_seconds` 0
+        means 60. `url` is where the browser reaches a node. It defaults to the first of these that
+        exists: the setting ui.url, the client's endpoint (if there is only one and it uses HTTPS),
+        and the node's own address.
         """
         if url and not _HTTPS_URL.fullmatch(url):
             raise invalid("url", "expected an https URL, such as https://node1:8001")
@@ -60,7 +60,8 @@ class SessionCalls(Calls):
         )
         reply = await self._unary(request, r.CreateSignInLinkReply)
         base = url or reply.public_url or self._https_endpoint() or reply.node_url
-        # The code is in the URL's fragment, which browsers never send to a server or proxy.
+        # The secret sign-in code is in the URL's fragment, which browsers never send to a server or
+        # proxy.
         link = f"{base.rstrip('/').removesuffix('/ui')}/ui/#/sign-in?code={code}"
         return SignInLink(url=link, session=present(reply.session, "session"))
 

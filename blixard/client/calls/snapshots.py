@@ -36,7 +36,7 @@ class SnapshotCalls(Calls):
     async def wait_snapshot(
         self, vm: str, snapshot: str, *, timeout_seconds: float = 300.0
     ) -> r.VmSnapshotReply:
-        """Wait until a snapshot is ready or deleted, and no revert to it is pending.
+        """Wait until the pending creation or deletion of a snapshot, or a revert to it, is done.
 
         :raises BlixardError: the snapshot's error, or DEADLINE_EXCEEDED.
         """

@@ -67,7 +67,8 @@ class VmBackupCalls(Calls):
     ) -> AsyncGenerator[r.VerifyVmBackupsProgress, None]:
         """Verify the given backups, all backups of a VM, or all backups, and stream the results.
 
-        An item with `backup` is the result for that backup; its `problem` is empty if it is intact.
+        An item whose `backup` is set is the result for that backup, and an empty `problem` means
+        that the backup is intact. The other items only report progress.
         """
         request = r.VerifyVmBackupsRequest(name, tuple(backups), store, node)
         async with aclosing(self._stream_items(request, r.VerifyVmBackupsProgress)) as items:
@@ -110,8 +111,9 @@ class VmBackupCalls(Calls):
 
         By default a new VM is created, named `new_name` if that is given, and otherwise `name`.
         `keep_identity` gives the new VM the original UUID, MACs and addresses. With `replace`, the
-        stopped VM of that name gets the backup's disks and definition instead. Use `wait_vm` to
-        wait until the VM is ready. `on_backup` is called with the ID of the backup that was used.
+        backup's disks and definition instead overwrite the existing VM of that name, which must be
+        stopped. Use `wait_vm` to wait until the VM is ready. `on_backup` is called with the ID of
+        the backup that was used.
 
         The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
         omit; ``*`` omits all of them.

@@ -166,9 +166,8 @@ class VmCopyCalls(Calls):
         The method streams the progress, and the last item has the VM. `spec` has the VM's name and
         the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         """
-        # Check the daemon's version first: over gRPC, an older daemon would ignore `dry_run` and
-        # `networks`, and create the VM. An older daemon can be recognized because its list of
-        # domains has no `disk_paths`.
+        # Over gRPC, an older daemon would ignore `dry_run` and `networks`, and create the VM.
+        # Detect such a daemon first: it lists an adoptable domain without `disk_paths`.
         if dry_run or networks:
             domains = await self.foreign_domains()
             if any(

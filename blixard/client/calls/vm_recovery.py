@@ -31,7 +31,8 @@ class VmRecoveryCalls(Calls):
 
         Use `wait_vm` to wait until the VM is running.
 
-        :param from_node: the node that has failed. A VM on another node is left unchanged.
+        :param from_node: the node that has failed. If the VM is not on that node, for example
+            because it has already failed over, the call changes nothing.
         :param host_is_off: confirms that the VM's host is powered off. If the host is still
             running, the VM will run twice (split brain).
         :param force: override the VM's placement constraints.
@@ -58,7 +59,7 @@ class VmRecoveryCalls(Calls):
     async def delete_old_disk(self, old_disk_id: str) -> OldDisk | None:
         """Delete an old disk permanently.
 
-        Return the old disk if its node has yet to remove it, and otherwise None.
+        Return the disk's record if the deletion is still pending on its node, and otherwise None.
         """
         request = r.DeleteOldDiskRequest(id=old_disk_id)
         return (await self._unary(request, r.DeleteOldDiskReply)).old_disk

@@ -26,8 +26,8 @@ class VmCalls(Calls):
 
         If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
         that node, which fetches the image if needed. That node becomes the VM's home node, to which
-        the VM returns after being migrated away. `given` names the fields of `spec` that are empty
-        on purpose. The defaults for `spec.os` do not apply to these fields.
+        `return_vms` migrates the VM back. The daemon fills empty fields of `spec` with presets for
+        the guest OS (`spec.os`), except for the fields that `given` names.
         """
         request = r.CreateVmRequest(
             spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
@@ -46,9 +46,8 @@ class VmCalls(Calls):
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
         `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline
-        to use from the next start; None keeps the baseline. `home` is the node that the VM returns
-        to after being migrated away; '*' removes the home node, and an empty value keeps the home
-        node.
+        to use from the next start; None keeps the baseline. `home` sets the home node, to which
+        `return_vms` migrates the VM back. '*' removes the home node, and '' leaves it unchanged.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -77,8 +76,8 @@ class VmCalls(Calls):
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
-        `dry_run` only reports what would change. If the VM is created, its disks are copied from
-        the VM `clone_of`, or from that VM's snapshot `from_snapshot`. `new_name` renames the VM.
+        `dry_run` only reports what would change. With `clone_of`, a new VM's disks are copied from
+        the VM of that name, or from that VM's snapshot `from_snapshot`. `new_name` renames the VM.
         `on_node` places a new VM on that node. It also sets the home node of a new or existing VM.
         `new_tenant` transfers the VM to that tenant.
         """
@@ -110,8 +109,9 @@ class VmCalls(Calls):
     async def start_vm_alone(self, name: str) -> Vm:
         """Start a VM on its own node while the cluster has no quorum.
 
-        The call is accepted only on that node's Unix socket. The VM may also be running on another
-        node (split brain), which would corrupt its disks.
+        The call is accepted only on that node's Unix socket. Without quorum, the node cannot tell
+        whether the VM already runs on another node. Running the VM twice (split brain) would
+        corrupt its disks.
         """
         return vm_of(await self._unary(r.StartVmAloneRequest(name=name), r.VmReply))
 

@@ -13,7 +13,10 @@ class VolumeCalls(Calls):
     async def create_volume(
         self, name: str, size_mib: int, *, tenant: str = "", pool: str = ""
     ) -> Volume:
-        """Create an empty volume. Use `volume` with `wait_seconds` to wait until it is ready."""
+        """Create an empty volume.
+
+        To wait until it is ready, call the method `volume` with `wait_seconds`.
+        """
         request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant, pool=pool)
         return _volume_of(await self._unary(request, r.VolumeReply))
 
@@ -41,8 +44,8 @@ class VolumeCalls(Calls):
     ) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. `dry_run` only reports what would change.
 
-        :param pool: the storage pool, or ``default`` for the data directory. A change moves the
-            volume. '' leaves the volume where it is.
+        :param pool: the storage pool, or ``default`` for the node's data directory. Naming a
+            different pool moves the volume, and '' leaves the volume where it is.
         """
         request = r.ApplyVolumeRequest(
             name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant, pool=pool

@@ -14,7 +14,7 @@ _LIST_MEMBERS = method("MemberService", "ListMembers")
 async def ask_members(address: Address, wire: Endpoint) -> tuple[Address, ...]:
     """Return the members' endpoints, assuming that all use the same port as `address`.
 
-    :param address: a TLS listener, or a host reached through SSH.
+    :param address: the endpoint that `wire` is connected to: a TLS listener, or an SSH host.
     :raises BlixardError: if the call fails.
     """
     reply = await wire.unary(_LIST_MEMBERS, r.ListMembersRequest(), timeout=ANSWER_SECONDS)
