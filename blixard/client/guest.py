@@ -22,7 +22,7 @@ async def receive(
     overwrite: bool,
     progress: Progress | None,
 ) -> r.CopyFromVmReply:
-    """Write a CopyFromVm stream to a file, and return its last item, which has the size and mode.
+    """Write a CopyFromVm stream to a file. Return the last reply, which has the size and mode.
 
     :raises BlixardError: INTERNAL if the stream is malformed or incomplete. Also raises the errors
         of `FileTarget`.

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias, TypeVar
 T = TypeVar("T")
 
 _Queue: TypeAlias = "asyncio.Queue[tuple[T] | Exception | None]"
-"""A stream's items, each wrapped in a tuple, followed by the final error or None."""
+"""A stream's items, each in a tuple, then None if the stream ended or its error if it failed."""
 
 _READ_AHEAD = 16
 """Number of stream items that are read ahead of the consumer."""

@@ -75,10 +75,10 @@ async def body_of(
     A dry run verifies the disks locally, and sends only samples of them. A compressed archive is
     sent unchanged, and the daemon unpacks it.
 
-    :param directories: where to look for a description's files, besides its own directory. Only the
-        base names in the description are used, so an untrusted description cannot choose which
-        paths are read.
-    :param files: maps the label of a part to its file.
+    :param directories: where to look for the parts, besides the description's own directory. Only
+        the base name of each path in the description is used, so an untrusted description cannot
+        choose which paths are read.
+    :param files: maps a part's label in the description, such as ``scsi0``, to the file to use.
     :raises BlixardError: INVALID_ARGUMENT; FAILED_PRECONDITION if a disk is in use.
     """
 
@@ -115,9 +115,9 @@ def _archive_members(archive: Slice) -> dict[str, Slice]:
 
 
 def _verified_export_head(members: Mapping[str, Slice]) -> Body | None:
-    """Verify the disk in an `export_vm` archive, and return the part of the archive before it.
+    """Verify the disk in an `export_vm` archive, and return a body that ends before the disk.
 
-    Return None for other archives.
+    A dry run uploads only this body. Return None for other archives.
     """
     name = next((name for name in members if name in vm_archive.DISKS), None)
     if name is None or vm_archive.SUMS not in members:
@@ -189,7 +189,10 @@ def _parse_manifest(data: bytes | None) -> Manifest:
 
 
 def _verify(source: _Source, *, include_parts: bool) -> None:
-    """Verify the checksums of the files that are not uploaded, which the daemon cannot verify."""
+    """Verify the checksums of the files that are not uploaded, which the daemon cannot verify.
+
+    :param include_parts: also verify the VM's parts. A dry run uploads only samples of the disks.
+    """
     manifest = _parse_manifest(source.manifest)
     part_names = {name for part in source.parts for name in part.file_names}
     files: list[tuple[tuple[str, ...], Slice]] = [

@@ -1,9 +1,9 @@
 """Connects to a cluster whose CA is known only by a prefix of its hash (certificate pinning).
 
 A node's TLS listener sends the CA certificate as part of its certificate chain. The client first
-opens a connection only to read the CA certificate and compare its hash. No data is sent on that
-connection. The real connection then trusts only that CA. A man in the middle can present the
-correct CA certificate, but has no server certificate signed by that CA.
+opens a connection only to read the CA certificate and compare its hash. No request is sent on that
+connection. A second connection carries the requests and trusts only that CA. A man in the middle
+can present the correct CA certificate, but has no server certificate signed by that CA.
 """
 
 from __future__ import annotations

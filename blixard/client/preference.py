@@ -19,7 +19,7 @@ class Preference:
 
     @property
     def certain(self) -> bool:
-        """Whether the first endpoint has responded, and has not failed since."""
+        """Whether the top-ranked endpoint has responded, and has not failed since."""
         return self._last is not None
 
     def order(self, addresses: Iterable[Address]) -> list[Address]:

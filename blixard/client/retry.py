@@ -32,8 +32,8 @@ class RetryPolicy:
         never retried. Their results are not stored, so a retry would repeat the action.
 
         A rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
-        `attempts`. Other clients with the same token share the rate limit, so the call may be
-        refused many times in a row.
+        `attempts` (except that 1 disables all retries). Other clients with the same token share the
+        rate limit, so the call may be refused many times in a row.
 
         :param failures: the number of failed attempts, including this one.
         :param waited: the seconds of delay already spent on this call.

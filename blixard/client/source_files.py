@@ -21,7 +21,10 @@ _FLOCK = struct.Struct("hhqqi4x")  # Linux's struct flock: type, whence, start, 
 
 
 class Slice(NamedTuple):
-    """A byte range of a file or block device. `modified_ns` is set if it covers the entire file."""
+    """A byte range of a file or block device.
+
+    `modified_ns` is the file's mtime, for `check_unchanged`. Only `whole_file` sets this field.
+    """
 
     path: Path
     offset: int
@@ -96,7 +99,7 @@ def _is_in_use(path: Path) -> bool:
 
 
 def _would_block(fd: int, kind: int, start: int, length: int) -> bool:
-    """Return whether another program holds a lock that conflicts with the described lock.
+    """Return whether another program would block a lock of type `kind` on this byte range.
 
     No lock is taken.
     """

@@ -16,7 +16,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code, invalid
 
 Progress = Callable[[int, int], None]
-"""Called on the event loop with the bytes passed to the transport and the total bytes."""
+"""Called on the event loop with the byte count sent so far and the total (0 if unknown)."""
 
 CHUNK_BYTES = 1 << 20
 _POLL_SECONDS = 0.1
@@ -118,7 +118,7 @@ class FileBody:
 class StreamBody:
     """An upload body that reads an open file, such as a pipe, to its end.
 
-    The body can be sent once.
+    The body can be sent only once, because the input is not rewound.
     """
 
     def __init__(self, file: BinaryIO, progress: Progress | None = None) -> None:

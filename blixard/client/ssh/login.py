@@ -1,6 +1,6 @@
 """Logs in over SSH with paramiko, following OpenSSH's conventions. Blocking I/O.
 
-The host key must be in the user's known_hosts before any credential is sent. An unknown key is
+The host key must be in the user's known_hosts before any credential is sent. An unknown host key is
 never accepted, regardless of StrictHostKeyChecking. User keys come from the SSH agent and from
 files.
 """

@@ -43,8 +43,8 @@ def _copy_to_channel(channel: paramiko.Channel, sock: socket.socket, reader_thre
             while data := sock.recv(_BUFFER_BYTES):
                 channel.sendall(data)
             channel.close()  # the local socket was closed
-        # Wait for the reader thread, so that the remote side's remaining data is delivered even if
-        # that side has stopped reading.
+        # If sending failed because the remote side has stopped reading, data from that side may
+        # still be in the channel. Let the reader thread deliver that data before closing.
         reader_thread.join()
         with suppress(*_DISCONNECT_ERRORS):
             channel.close()

@@ -71,8 +71,8 @@ class FarSocket:
 
     def _is_refusal(self, error: paramiko.SSHException) -> bool:
         # paramiko stores only one ChannelException per transport. If several channels are refused
-        # at once, some therefore get a generic error, which must also count as a refusal. A timeout
-        # does not count.
+        # at once, some of them get a generic SSHException instead, which is recognized by its text.
+        # A timeout has a different text and is not a refusal.
         is_generic = str(error) == "Unable to open channel." and self._transport.is_active()
         return isinstance(error, paramiko.ChannelException) or is_generic
 

@@ -23,8 +23,8 @@ HOPS_MAX = 8
 LOGINS_MAX = 4
 """The maximum number of SSH logins per tunnel.
 
-One login may not be enough: each connection through `blixard.client.relay` is an SSH session, and
-by default sshd allows ten sessions per login.
+If the SSH server does not forward Unix sockets, each connection runs `blixard.client.relay` in its
+own SSH session. By default sshd allows ten sessions per login, so one login may not be enough.
 """
 
 
