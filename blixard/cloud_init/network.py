@@ -147,7 +147,7 @@ def _parse_address(node: yaml.Node | None) -> str:
 
 
 def with_macs(text: str, macs: Mapping[str, str]) -> str:
-    """Replace MAC addresses in the text, and leave everything else unchanged.
+    """Replace MAC addresses in a network-config, and leave everything else unchanged.
 
     `macs` maps each old address, in lower case, to its new address.
     """

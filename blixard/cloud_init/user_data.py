@@ -1,8 +1,8 @@
 """Finds mistakes in user-data that would otherwise appear only at the guest's first boot.
 
 cloud-init detects the format from the first line and ignores unknown formats. Other programs read
-user-data too (Ignition, Talos, cloudbase-init ...), so only text that is clearly meant for
-cloud-init is checked. Source: https://docs.cloud-init.io/en/latest/explanation/format.html
+user-data too (Ignition, Talos, cloudbase-init ...), so this module checks only text that is clearly
+meant for cloud-init. Source: https://docs.cloud-init.io/en/latest/explanation/format.html
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ _MIME_BOUNDARIES_MAX = 256
 
 
 def problems(text: str) -> tuple[str, ...]:
-    """Return the problems in user-data, with line numbers. Messages never quote values."""
+    """Return the problems in user-data, with line numbers. Values may be secret and are omitted."""
     return yaml_lint.limit_problems(
         _mime_problems(text) if is_mime(text) else _document_problems(text)
     )
@@ -97,8 +97,9 @@ def _mime_problems(text: str) -> Iterator[str]:
         parts = [part for part in message_from_string(text).walk() if not part.is_multipart()]
     except RecursionError:
         return
-    # If the second part holds Blixard's generated settings, the user wrote only the first part, so
-    # the messages omit part numbers.
+    # `first_boot.user_data` wraps the user's text in a MIME message, and adds a second part with
+    # the SSH keys, password and packages. In that case the user wrote a single document, so the
+    # reported problems omit part numbers.
     has_generated_part = len(parts) == 2 and parts[1].get_filename() == PART_NAME
     texts = {}
     for number, part in enumerate(parts[:_PARTS_MAX], 1):
@@ -128,7 +129,10 @@ def _is_costly_mime(text: str) -> bool:
 
 
 def _option_conflicts(user_config: str, options: str) -> Iterator[str]:
-    """Report the user's settings that make the generated keys or password ineffective."""
+    """Report the user's settings that make the generated SSH keys or password ineffective.
+
+    `options` is the cloud-config that Blixard generated.
+    """
     try:
         root, generated = parse_root(with_line_feeds(user_config)), parse_root(options)
     except InvalidYaml:

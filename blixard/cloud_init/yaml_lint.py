@@ -1,4 +1,4 @@
-"""Finds likely mistakes in syntactically valid YAML. Messages never quote values."""
+"""Finds likely mistakes in syntactically valid YAML. Messages never show the YAML's values."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
             continue
         match = _LOOKALIKE.search(node.value)
         character = match and (match["first"] or match["second"] or match["last"])
-        # Inside quotes, visible characters are assumed to be intentional.
+        # In a quoted scalar, report only invisible characters. Others are probably intentional.
         if character and (not node.style or character in INVISIBLE):
             yield (
                 f"line {line(node)}: contains {lookalike(character)}; YAML treats it as an "
@@ -46,8 +46,7 @@ def miscased_keys(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator
 def duplicate_keys(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
     """Report duplicate keys, because YAML parsers silently drop the first value.
 
-    :param known: the keys that may be quoted in a message. Other keys are not quoted, because they
-        could be secrets.
+    :param known: the keys that a message may show. Any other key could be a secret.
     """
     for node in walk(top):
         lines: dict[tuple[str, str], int] = {}

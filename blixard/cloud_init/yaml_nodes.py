@@ -97,7 +97,7 @@ def line(node: yaml.Node) -> int:
 
 
 def _check_values(top: yaml.Node | None) -> None:
-    """Raise InvalidYaml for custom tags and non-scalar keys, which parse but cannot be loaded."""
+    """Raise InvalidYaml for custom tags and non-scalar keys, which `yaml.safe_load` rejects."""
     pending, visited = [top], set[int]()
     while pending:
         node = pending.pop()
