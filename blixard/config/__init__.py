@@ -6,9 +6,10 @@ description. `blixard.config.keys` derives a table of keys from those declaratio
 
 At startup the daemon calls `blixard.config.loader.load`, which takes these steps:
 
-1. `blixard.config.layers` reads the TOML file, the `BLIXARD_*` variables and the flags.
+1. `blixard.config.layers` reads three layers: the TOML file, `BLIXARD_*` variables and flags.
 2. `blixard.config.normalize` normalizes each value, and `blixard.config.keys` validates it.
-3. The layers are merged into an immutable `Settings`, and derived defaults are filled in.
+3. The layers are merged into an immutable `Settings`, and computed defaults (such as the node name,
+   which comes from the host name) are filled in.
 4. `blixard.config.checks` looks for settings that conflict with each other.
 5. `load` returns the settings with any warnings, or raises one `ConfigError` with all problems.
 """

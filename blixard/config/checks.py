@@ -25,7 +25,7 @@ class Conflict:
 
 
 def find_conflicts(settings: Settings) -> Iterator[Conflict]:
-    """Yield all conflicts between settings. Derived defaults must already be filled in."""
+    """Yield all conflicts in `settings`, which must be a result of `with_derived_defaults`."""
     if not FORMATS["name"].accepts(settings.node.name):
         yield Conflict(
             ("node.name",),
@@ -63,8 +63,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             '"iroh" with transport.iroh.enabled = false disables all transports: change one of '
             "the two settings",
         )
-    # Reject a key for an unknown store. If the store's name is misspelled, the intended store would
-    # otherwise stay unencrypted.
+    # Reject an encryption key whose backup store is not configured. Otherwise, a misspelled store
+    # name in backup.keys would leave the intended store unencrypted.
     for store in sorted(settings.backup.keys.keys() - settings.backup.stores.keys()):
         yield Conflict(
             ("backup.keys", "backup.stores"),
@@ -137,7 +137,10 @@ def _is_same_listener(address: str, other: str) -> bool:
 
 @dataclass(frozen=True)
 class Unimplemented:
-    """An unimplemented feature: a test for values that request it, and the warning to show."""
+    """A feature that a setting can request, but that is not implemented.
+
+    `warning` is shown if `is_requested` returns True for the setting's value.
+    """
 
     is_requested: Callable[[object], bool]
     warning: str
@@ -151,4 +154,4 @@ UNIMPLEMENTED: Mapping[str, Unimplemented] = {
 }
 
 RENAMED_VALUES: Mapping[tuple[str, str], str] = {("consensus.engine", "single"): "raft"}
-"""Maps a key and a deprecated value to the value's current name."""
+"""Maps (setting name, deprecated value) to the value that replaces the deprecated value."""

@@ -126,7 +126,7 @@ def _is_web_url(text: str) -> bool:
 
 
 def relay_origin(text: str) -> str:
-    """Return a relay's URL in the canonical form ``https://HOST[:PORT]``, or '' if invalid."""
+    """Return the URL of a NAT traversal relay as ``https://HOST[:PORT]``, or '' if invalid."""
     if not _is_web_url(text):
         return ""
     parts = urlsplit(text)
@@ -141,7 +141,7 @@ def _is_etcd_url(text: str) -> bool:
     """Return whether the text is an etcd URL. Plain HTTP is allowed only for loopback hosts.
 
     Other hosts require TLS, because write access to etcd amounts to administrator access to the
-    cluster.
+    Blixard cluster.
     """
     try:
         parts = urlsplit(text)

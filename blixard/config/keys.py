@@ -161,8 +161,8 @@ def _is_valid_string(key: Key, value: object) -> bool:
 def parse_text(key: Key, text: str) -> object:
     """Parse an environment variable or a flag value. Lists and tables are comma separated.
 
-    Any other text is returned unchanged, for `blixard.config.normalize.normalize_value` to convert
-    or ``validation_error`` to report.
+    A scalar or a malformed table is returned as unchanged text. Later,
+    `blixard.config.normalize.normalize_value` converts that text or `validation_error` reports it.
     """
     if key.kind is Kind.LIST:
         return [part.strip() for part in text.split(",")] if text.strip() else []

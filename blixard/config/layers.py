@@ -104,8 +104,8 @@ def from_file(path: Path) -> Layer:
     for key, value in _flatten(document, ()):
         line = next(lines[key[:end]] for end in range(len(key), 0, -1) if key[:end] in lines)
         source, name = f"{path}:{line}", ".".join(key)
-        # Compare the path as well as the name. A quoted TOML key such as "node.name" has the same
-        # name as a setting, but is not that setting.
+        # Compare the path as well as the name. The quoted TOML key "node.name" is a single key that
+        # contains a dot, and must not be mistaken for the key `name` in the table [node].
         if name in KEYS and KEYS[name].path == key:
             layer.put(name, value, source)
         elif key in TABLES:

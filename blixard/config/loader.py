@@ -71,8 +71,8 @@ def load(
     invalid_keys = {name for layer in layers for name in layer.invalid_keys}
     settings = with_derived_defaults(_build_settings(chosen), host_name())
     for conflict in find_conflicts(settings):
-        # Skip conflicts that involve an invalid value. Such a value was replaced by its default, so
-        # the message would describe a value that the user did not set.
+        # Skip conflicts that involve an invalid value. That value was dropped, so the message would
+        # describe the default or a value of lower precedence instead.
         if invalid_keys.isdisjoint(conflict.keys):
             sources = [chosen[key].source for key in conflict.keys if key in chosen]
             problems.append(

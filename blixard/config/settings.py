@@ -1,8 +1,8 @@
 """Declares the daemon's settings as immutable values, with one group per component.
 
-Every field declares its description, unit and limits. `blixard.config.keys` reads them from here,
-so the loader's messages, docs/reference/configuration.md and packaging/blixard.toml stay
-consistent. Each component receives only its own group.
+Every field declares its description, unit and limits. The loader's error messages,
+docs/reference/configuration.md and packaging/blixard.toml are all built from these declarations
+(see `blixard.config.keys`). Each component receives only its own group.
 """
 
 from __future__ import annotations
@@ -797,9 +797,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def with_derived_defaults(settings: Settings, host_name: str) -> Settings:
-    """Return the settings with empty values filled in where the default is derived.
+    """Return the settings with the node name, socket paths and image directory filled in.
 
-    The description of such a setting gives its default after "Empty:".
+    Only empty values are replaced. Their defaults depend on the host name or on other settings.
 
     :param host_name: the host's short or fully qualified name, used if node.name is empty.
     """

@@ -10,7 +10,7 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.model.syntax.text_files import decode
 
 BYTES_MAX = 4 << 20
-"""Larger than any accepted text, including user-data encoded as UTF-32."""
+"""The file size limit. Even the largest valid cloud-init user-data fits, encoded as UTF-32."""
 
 
 class TooLarge(ValueError):

@@ -67,7 +67,10 @@ def zone(name: str) -> tzinfo | None:
 
 
 def zone_or_utc(name: str) -> tzinfo:
-    """Return the zone, falling back to UTC: a backup at the wrong hour is better than no backup."""
+    """Return the zone, or UTC if this host lacks the zone.
+
+    Backup schedules use this fallback, because a backup at the wrong hour is better than no backup.
+    """
     return zone(name) or UTC
 
 
