@@ -14,5 +14,6 @@ A write on the Raft engine takes these steps:
 2. On the leader, `Driver` passes the command to the core. Other nodes forward it to the leader.
 3. `Driver` writes the new entry to disk and sends it to the other members.
 4. When a quorum has stored the entry, the core reports it as committed.
-5. `Applier` calls `StateMachine.apply` on every node. `propose` returns the local result.
+5. `Applier` calls `StateMachine.apply` on every node. `propose` returns the result of that call
+   on the proposing node.
 """

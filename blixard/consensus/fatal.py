@@ -16,7 +16,7 @@ OnFatal = Callable[[str], None]
 def exit_process(reason: str) -> NoReturn:
     """Print the reason to stderr and exit immediately.
 
-    No cleanup handlers run, because a handler could acknowledge a write.
+    No cleanup handlers run, because a handler could acknowledge a write that is not durable.
     """
     sys.stderr.write(f"blixard: fatal: {reason}\n")
     sys.stderr.flush()

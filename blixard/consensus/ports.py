@@ -1,7 +1,7 @@
 """Defines the interfaces between a consensus engine and the rest of Blixard.
 
 Services propose commands and read the state. The state machine applies committed commands. Neither
-depends on the engine in use or on the number of nodes.
+the services nor the state machine depend on the engine in use or on the number of nodes.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ class StateMachine(Protocol):
     def apply(self, index: int, payload: bytes) -> object:
         """Apply the entry at ``index`` and return the result for its proposer.
 
-        Must be deterministic and must not use I/O or a clock. A command that cannot be executed
-        returns an error *value*. Raising an exception is a bug and halts the node.
+        Must be deterministic and must not use I/O or a clock. If a command cannot be executed,
+        return the error as the result. Raising an exception is a bug and halts the node.
         """
 
     def snapshot(self) -> Iterable[bytes]:
@@ -76,14 +76,15 @@ class Consensus(Protocol):
         retry is safe.
 
         Raises `OutcomeUnknown` (also UNAVAILABLE) if the command may have been committed: the
-        connection to the leader broke, quorum was lost, or a snapshot replaced the state.
+        connection to the leader broke, quorum was lost, or this node caught up from a snapshot and
+        so skipped the command's entry.
 
         Raises INVALID_ARGUMENT if the payload is empty or too large, and INTERNAL if the node
         halts, in which case the outcome is unknown.
         """
 
     async def read_index(self) -> int:
-        """Wait until all writes acknowledged before this call are applied, and return that index.
+        """Wait until all writes acknowledged before this call are applied. Return the read index.
 
         A subsequent read of the state is linearizable. Raises UNAVAILABLE if the engine is not
         serving or if there is no leader for some time.
@@ -99,9 +100,9 @@ class Consensus(Protocol):
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the applied index now and after each increase, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the latest index. `watched` is an optional
-        function. If it is given, an entry wakes the consumer only if it changes the function's
-        result.
+        Level-triggered: a slow consumer sees only the latest index. `watched` is a function that
+        returns the parts of the state that the consumer needs. With `watched`, only an entry that
+        changes those parts wakes the consumer.
         """
 
     async def snapshot(self) -> None:

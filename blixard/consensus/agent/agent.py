@@ -2,8 +2,8 @@
 
 An agent uses the same files as a member: a snapshot and the entries after that snapshot. The agent
 does not fsync the entries, because a quorum of voters already stores them. With these files, an
-agent can start while the cluster is unreachable. A member can also become an agent, or an agent a
-member, without losing its term, its vote or its acknowledged entries.
+agent can start while the cluster is unreachable. The common files also let a node switch between
+member and agent without losing its term, its vote or its acknowledged entries.
 """
 
 from __future__ import annotations
@@ -166,7 +166,8 @@ class Agent(NodeBase):
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """Ignore Raft messages.
 
-        An agent that used to be a member receives them until the leader has removed that member.
+        If this node used to be a member, the leader keeps sending it messages until the node is
+        removed from the Raft configuration.
         """
 
     def report_unreachable(self, node: int) -> None:
@@ -175,7 +176,7 @@ class Agent(NodeBase):
     async def open_snapshot(
         self, sender: int, message: Message, offer: SnapshotOffer
     ) -> InboundSnapshot:
-        """Start receiving a snapshot from another member."""
+        """Start receiving a snapshot from a Raft member."""
         return await self._inbound_snapshots.open(offer, lambda: self._install(message))
 
     def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:

@@ -1,6 +1,6 @@
 """Batches committed entries for agent nodes, which copy the log without being Raft members.
 
-Agents at the same log index share one encoded batch.
+Each batch is encoded once, as frames of limited size, and is shared by all agents that need it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Batch:
 class BatchCache:
     """Caches the most recent batches, and a few older batches that lagging agents need.
 
-    :param head: returns the current leader, term and commit index as `Update` without entries.
+    :param head: returns the current leader, term and commit index, in an `Update` with no entries.
     """
 
     def __init__(self, log: LogStorage, head: Callable[[], Update]) -> None:

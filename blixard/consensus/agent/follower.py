@@ -19,7 +19,7 @@ from blixard.model.errors import BlixardError, Code
 LIVENESS_TIMEOUT_SECONDS = 5.0
 """How long an agent keeps following a member that is silent or has no leader.
 
-The time spans several heartbeats.
+This time is several times the interval of the member's heartbeats to the agent.
 """
 BACKOFF_MIN_SECONDS = 0.1
 BACKOFF_MAX_SECONDS = 2.0
@@ -32,9 +32,9 @@ def candidate_order(
 ) -> list[int]:
     """Return the members in the order in which to try them.
 
-    Voters other than the leader come first. The leader is already busy, and a learner may be
-    partitioned without noticing. The member that just failed (``previous``) comes last, because it
-    has probably not recovered yet.
+    Voters other than the leader come first. Next is the leader, which is already busy, and then the
+    learners, which may be partitioned without noticing. The member that just failed (``previous``)
+    comes last, because it has probably not recovered yet.
     """
     members = (*configuration.voters, *configuration.learners)
     sort_keys = {

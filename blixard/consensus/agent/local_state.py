@@ -92,8 +92,8 @@ class LocalState:
     def _save(self, entries: Sequence[Entry]) -> None:
         """Write only the entries that the log lacks.
 
-        Rewriting an entry that the log already has would discard all entries after it. This node
-        may have acknowledged those entries while it was a Raft member, so it must not lose them.
+        Rewriting an entry that the log already has would discard all later entries. This node may
+        have acknowledged those later entries while it was a Raft member, so it must not lose them.
         """
         store, last = self._store, self._store.last_index()
         first_new = 0

@@ -43,7 +43,7 @@ class AgentMembership:
 def configuration_after(configuration: ConfState, change: ConfChange) -> ConfState:
     """Return the configuration after a committed change, computed as on a Raft member.
 
-    Raises `ConfChangeRejected` if the members reject the change.
+    Raises `ConfChangeRejected` for an invalid change, which every member rejects too.
     """
     tracker = Tracker(0, 1, 0)
     tracker.install(*confchange.restore(tracker, configuration, 0))

@@ -1,9 +1,9 @@
 """Streams committed entries from a Raft member to the agent nodes that follow it.
 
 An agent node copies the log without being a Raft member. For each agent, the member keeps only a
-log position and the frames in flight. There is no queue. New entries are sent in rounds. The
-interval between rounds grows with the number of agents, so that serving agents takes a bounded
-share of the member's time.
+log position and the frames (pieces of encoded updates) in flight, but no queue of entries. New
+entries are collected and sent to all agents together, in rounds. The interval between rounds grows
+with the number of agents, so that serving agents takes a bounded share of the member's time.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class UpdatePublisher:
 
     :param applied: the member's applied index.
     :param changes: advances when the leader changes.
-    :param head: returns the current leader, term and commit index as `Update` without entries.
+    :param head: returns the current leader, term and commit index, in an `Update` with no entries.
     """
 
     def __init__(

@@ -31,7 +31,7 @@ class ChangeResult(NamedTuple):
 
 
 def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> ChangeResult:
-    """Return the configuration after ``change``. New nodes are probed at ``last_index``.
+    """Return the configuration after ``change``. A new node's next index is ``last_index``.
 
     Raises `ConfChangeRejected` if the change is invalid.
     """
@@ -64,7 +64,7 @@ def apply_simple_change(
 def enter_joint(
     tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int, *, auto_leave: bool
 ) -> ChangeResult:
-    """Enter a joint configuration in which the current voters form the outgoing half."""
+    """Enter a joint configuration whose outgoing half (C_old) is the current set of voters."""
     if tracker.joint:
         raise ConfChangeRejected("config is already joint")
     draft = _Draft(tracker, last_index)

@@ -20,7 +20,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
         value.
     :param heartbeat_tick: heartbeat interval; must be less than ``election_tick``.
     :param applied: the state machine's applied index at startup.
-    :param max_size_per_message: size limit for the entries in one APP. One entry is always allowed.
+    :param max_size_per_message: size limit for the entries in one APP (AppendEntries) message. One
+        entry is always allowed.
     :param max_committed_size_per_ready: size limit for ``Ready.committed_entries``. One entry is
         always allowed. The limit is needed because the entire log may have to be applied after a
         restart.
@@ -30,13 +31,14 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     :param max_inflight_bytes: size limit for those messages. One message is always allowed.
     :param check_quorum: a leader steps down if it has not heard from a quorum for an election
         timeout. Also, a node does not vote if it has heard from a leader within that time.
-    :param pre_vote: check that an election can be won before increasing the term (thesis, 9.6).
+    :param pre_vote: check that an election can be won before increasing the term (Ongaro's Raft
+        thesis, section 9.6).
     :param step_down_on_removal: a leader steps down when it applies its own removal or demotion.
     :param disable_conf_change_validation: append configuration changes without checking them
         against the applied state, for callers that validate changes themselves. Must be the same on
-        every node. At startup, a node with validation enabled treats a change as committed if its
-        log contains a later change. That assumption holds only if the leader also has validation
-        enabled, and so never appends a change before it has applied the previous change.
+        every node, for this reason: a validating leader appends a change only after applying the
+        previous change. A validating node relies on that rule at startup, and treats a change as
+        committed if its log contains a later change.
     """
 
     id: int

@@ -1,4 +1,4 @@
-"""Dispatches messages and ticks. A message is checked for its term, then handled by role."""
+"""Dispatches messages and ticks. Checks a message's term, then calls the role's handler."""
 
 from __future__ import annotations
 
@@ -106,8 +106,9 @@ def _accept_higher_term(raft: Raft, message: Message) -> bool:
     ):
         # A node in contact with a leader does not help to replace that leader (thesis, 4.2.3).
         return False
-    # A PRE_VOTE and a granted PRE_VOTE_RESP carry a term that has not begun, so this node keeps its
-    # own term. A rejection carries the sender's actual term, which this node adopts.
+    # A PRE_VOTE and a granted PRE_VOTE_RESP carry the term that the pre-candidate would start. That
+    # term has not begun, so this node keeps its own term. A rejection carries the sender's actual
+    # term, which this node adopts.
     if kind is _PRE_VOTE or (kind is _PRE_VOTE_RESP and not message.reject):
         return True
     raft.become_follower(message.term, message.sender if _FROM_LEADER[kind] else NO_NODE)

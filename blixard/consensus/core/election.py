@@ -80,10 +80,10 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
 def _learn_commit(raft: Raft, message: Message) -> None:
     """Adopt the commit index from a vote rejection if the local log has that entry.
 
-    Without this step, a cluster could deadlock as follows. A leader steps down once it has applied
-    its own removal. If that former leader has entries that no other node has, it rejects all
-    candidates because their logs are behind. The candidates still need its vote until they learn
-    that the removal is committed.
+    This step prevents a deadlock after a leader has applied its own removal and stepped down.
+    Candidates that do not know that the removal is committed may still need the former leader's
+    vote. The former leader refuses that vote if its log is ahead of theirs. The commit index in the
+    rejection lets the candidates apply the removal and win without that vote.
     """
     log = raft.log
     if log.matches(message.reject_commit, message.reject_commit_term):
@@ -108,7 +108,8 @@ def handle_vote_request(raft: Raft, message: Message) -> None:
     if not can_vote or not raft.log.is_up_to_date(message.index, message.log_term):
         _reject_vote(raft, response_kind, message.sender)
         return
-    # Respond with the term of the request. For a PRE_VOTE, that is not this node's term.
+    # Respond with the term of the request. A PRE_VOTE may carry a future term, which this node has
+    # not adopted.
     raft.respond(response_kind, message.sender, term=message.term)
     if not is_pre_vote:
         raft.election_elapsed = 0

@@ -13,13 +13,13 @@ _APP_RESP = MessageKind.APP_RESP
 
 
 def handle_append(raft: Raft, message: Message) -> None:
-    """Handle an APP on a follower. Raises `LogLost`."""
+    """Handle an APP (AppendEntries) on a follower. Raises `LogLost`."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     log = raft.log
     if message.index < log.committed:
-        # The message is stale. Acknowledge the commit index instead, which is safe because every
-        # leader has all committed entries.
+        # The message starts before this node's commit index, so it is stale. Acknowledge the log up
+        # to the commit index, which is safe because every leader has all committed entries.
         raft.respond(_APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         last = message.index + len(message.entries)
@@ -65,7 +65,7 @@ def handle_heartbeat(raft: Raft, message: Message) -> None:
 
 
 def handle_snapshot(raft: Raft, message: Message) -> None:
-    """Handle a SNAP on a follower."""
+    """Handle a SNAP (InstallSnapshot) on a follower."""
     raft.election_elapsed = 0
     raft.leader = message.sender
     snapshot = message.snapshot

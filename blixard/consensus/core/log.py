@@ -1,4 +1,4 @@
-"""Provides the core's view of the log: the stored entries, followed by the unstored entries.
+"""Provides the core's view of the log: the stored entries, followed by the unstable entries.
 
     snapshot | first_index ... storage ... | offset ... unstable ... last_index
                         applied <= committed
@@ -135,9 +135,10 @@ class RaftLog:
 
         Returns the index and the term of that entry.
 
-        Terms never decrease along a log. All entries after the result, up to ``index``, therefore
-        have a term above ``term`` and cannot match the other node's log (paper, end of 5.3). The
-        returned term is 0 if the entry has been compacted.
+        Used after a rejected AppendEntries, when another node's log has no term above ``term`` up
+        to ``index``. The local entries between the result and ``index`` have higher terms, so they
+        cannot match that log and are skipped (paper, end of 5.3). The returned term is 0 if the
+        entry has been compacted.
         """
         if index > self.last_index():
             return index, 0
@@ -242,8 +243,8 @@ class RaftLog:
 
     def has_unapplied_conf_change(self) -> bool:
         """Return whether a configuration change is committed but not yet applied."""
-        # Skip entries that were compacted since the last `advance`. Any configuration changes among
-        # them are already applied.
+        # `applied` may lag until `RawNode.advance`, so entries after it may already be compacted.
+        # Skip those entries: any configuration changes among them have been applied.
         lo = max(self.applied + 1, self.first_index())
         return any(self._conf_changes(lo, self.committed + 1))
 

@@ -34,7 +34,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The state that must survive a crash. After a crash, only the commit index may be stale."""
+    """The state that must survive a crash. Only the commit index is written without an fsync."""
 
     term: int = 0
     vote: int = NO_NODE
@@ -60,9 +60,10 @@ class SoftState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ConfState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A Raft configuration. Every tuple is sorted.
 
-    ``voters_outgoing`` is non-empty in a joint configuration, which needs a majority of each half.
-    ``learners_next`` vote in the outgoing half and become learners when that half is dropped. If
-    ``auto_leave`` is set, the leader leaves the joint configuration automatically.
+    ``voters_outgoing`` is non-empty in a joint configuration, which needs a majority of each half:
+    of ``voters`` (C_new) and of ``voters_outgoing`` (C_old). ``learners_next`` vote in the outgoing
+    half and become learners when that half is dropped. If ``auto_leave`` is set, the leader leaves
+    the joint configuration automatically.
     """
 
     voters: tuple[int, ...] = ()
@@ -169,7 +170,7 @@ class ConfChangeSingle(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ConfChangeTransition(IntEnum):
     """Whether a change passes through a joint configuration."""
 
-    AUTO = 0  # like JOINT_IMPLICIT if there are several changes; otherwise not joint
+    AUTO = 0  # like JOINT_IMPLICIT if ``ConfChange.changes`` has several items; else not joint
     JOINT_IMPLICIT = 1  # always joint; the leader leaves the joint configuration automatically
     JOINT_EXPLICIT = 2  # always joint; the caller ends that phase by proposing ``ConfChange()``
 

@@ -90,11 +90,11 @@ class RawNode:
 
         On the leader, returns the index of the first entry. Elsewhere, forwards the commands to the
         leader and returns 0; forwarded commands can be lost. The entry that is later committed at
-        the returned index holds this proposal only if the entry has the current term. If a leader
-        change puts another entry there, the proposal is lost permanently.
+        the returned index holds this proposal only if the entry's term is the term at the time of
+        this call. If a leader change puts another entry there, the proposal is lost permanently.
 
-        The caller must ensure that every command, including those forwarded by other nodes, fits
-        the size limits of its log and transport.
+        The core does not limit the size of a command. The caller must ensure that every command,
+        including those forwarded by other nodes, fits in the log storage and the transport.
 
         Raises `ProposalDropped` if there is no leader, leadership is being transferred, or this
         leader is not in the configuration. Raises `ProposalDropped` with the code
@@ -164,7 +164,7 @@ class RawNode:
         dispatch.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
 
     def report_unreachable(self, node: int) -> None:
-        """Report lost messages to ``node``. The leader then only probes until ``node`` responds."""
+        """Report that messages for ``node`` were lost, so the leader stops pipelining to it."""
         dispatch.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
 
     def report_snapshot(self, node: int, ok: bool) -> None:
@@ -252,8 +252,8 @@ class RawNode:
     def early_entries(self) -> tuple[Entry, ...]:
         """Return the commands committed since `ready` that are already durable on this node.
 
-        These commands may be applied before `advance`, after the Ready's own committed entries. The
-        caller must then call `applied_early`. The result stops before the first configuration
+        These commands need not wait for `advance`. Apply them after the current Ready's committed
+        entries, and then call `applied_early`. The result stops before the first configuration
         change, which must be delivered in a Ready.
         """
         ready, log = self._current_ready, self._raft.log

@@ -30,7 +30,7 @@ def broadcast_entries(raft: Raft) -> None:
 
 
 def send_append(raft: Raft, node: int, progress: Progress, *, send_if_empty: bool = True) -> bool:
-    """Send one APP, or a snapshot if the entries are compacted. Return whether it was sent."""
+    """Send one AppendEntries, or a snapshot if the entries are compacted. Return True if sent."""
     if progress.flow_paused or progress.state is _SNAPSHOT:
         return False
     log, config = raft.log, raft.config

@@ -18,7 +18,7 @@ _PROBE, _REPLICATE, _SNAPSHOT = ProgressState
 
 
 class Inflights:
-    """The last index and the size of each unacknowledged APP message."""
+    """The last index and the size of each unacknowledged APP (AppendEntries) message."""
 
     __slots__ = ("_bytes", "_max_bytes", "_max_messages", "_sent")
 
@@ -148,7 +148,7 @@ class Progress:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, size)
-            # At the in-flight limit, pause until a response or a heartbeat, as when probing.
+            # At the in-flight limit, pause until the node responds to an APP or a heartbeat.
             self.flow_paused = self.inflights.is_full
         elif count:
             self.flow_paused = True

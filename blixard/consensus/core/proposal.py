@@ -111,7 +111,7 @@ def _reserve_uncommitted(raft: Raft, size: int) -> None:
 
 
 def release_uncommitted(raft: Raft, entries: Sequence[Entry]) -> None:
-    """Subtract applied entries from the size of the uncommitted log."""
+    """Stop counting applied or withdrawn entries toward ``max_uncommitted_size``."""
     if raft.uncommitted_size:
         size = sum([len(entry.data) for entry in entries])
         # Entries from earlier leaders were never counted, so clamp at zero.
@@ -119,7 +119,10 @@ def release_uncommitted(raft: Raft, entries: Sequence[Entry]) -> None:
 
 
 def withdraw(raft: Raft) -> bool:
-    """Withdraw the unstored entries if no other node can have them. Return True if withdrawn."""
+    """Remove the unstored entries from the log after a failed write. Return True if removed.
+
+    Only the leader of a single-member cluster may do so, because no other node has its entries.
+    """
     if raft.role is not Role.LEADER or raft.tracker.others or not raft.has_committed_in_term():
         return False
     release_uncommitted(raft, raft.log.withdraw_unstable())

@@ -1,4 +1,7 @@
-"""Computes commit indexes and vote results for simple and joint quorums."""
+"""Computes commit indexes and vote results for simple and joint quorums.
+
+A joint quorum has two halves: the incoming voters (C_new) and the outgoing voters (C_old).
+"""
 
 from __future__ import annotations
 

@@ -89,8 +89,8 @@ class Raft:
 
     def _recover(self, hard_state: HardState, applied: int) -> None:
         log = self.log
-        # The stored commit index may lag, because it is written without an fsync. Applied entries
-        # are always committed.
+        # The stored commit index may lag, because it is written without an fsync. An applied entry
+        # is always committed, so use the applied index if it is higher.
         committed = max(hard_state.commit, applied)
         if committed > log.last_index():
             raise BlixardError(
@@ -101,11 +101,11 @@ class Raft:
         log.commit_to(committed)
         log.applied_to(applied)
         if not self.config.disable_conf_change_validation:
-            # A leader proposes a change only after applying the previous change. So if the log has
-            # two changes, the earlier change is committed, even if a torn write lost the commit
-            # index that said so. Commit that change now, so that this node cannot campaign in a
-            # configuration that is two changes old. The majorities of such a configuration need not
-            # overlap with the current majorities.
+            # A leader proposes a configuration change only after applying the previous change. So
+            # if the log has two changes, the earlier change is committed, even if a torn write lost
+            # the commit index that said so. Commit that change now, so that this node cannot
+            # campaign in a configuration that is two changes old. The majorities of such a
+            # configuration need not overlap with the current majorities.
             log.commit_to(log.second_last_conf_change())
 
     def use_configuration(self, conf_state: ConfState) -> None:

@@ -37,8 +37,8 @@ def _start_read(raft: Raft, requester: int, context: bytes) -> None:
         return
     reads = raft.reads
     reads.add(index, requester, context)
-    # The leader's own acknowledgement suffices if it is the only voter in both halves of a joint
-    # configuration. The acknowledgement does not count if the leader is not a voter.
+    # Record the leader's own acknowledgement, which counts only if the leader is a voter. In a
+    # joint configuration whose only voter is the leader, that already confirms the read.
     _record_ack(raft, raft.id, reads.round)
     if reads.has_pending:
         outbound.broadcast_heartbeat(raft)
@@ -50,7 +50,7 @@ def handle_ack(raft: Raft, message: Message) -> None:
 
 
 def release_confirmed(raft: Raft) -> None:
-    """Release the reads that a quorum of the new configuration has already acknowledged."""
+    """After a configuration change, grant the reads that the new quorum has acknowledged."""
     if raft.reads.has_pending:
         _record_ack(raft, raft.id, raft.reads.round)
 

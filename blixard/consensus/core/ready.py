@@ -16,8 +16,8 @@ from blixard.consensus.core.messages import (
 
 # These message kinds make no claim about local data that is not yet on disk, so they may be sent
 # before the fsync. That includes APP, because the leader counts itself as having its entries only
-# after the fsync (in `advance`). All other kinds must wait: they acknowledge entries, grant a vote,
-# or request votes for a log and term that must survive a crash.
+# after the fsync (in `advance`). All other kinds must wait: acknowledgements, votes and vote
+# requests describe this node's log, term or vote, which must first be safe from a crash.
 _KINDS_SENT_BEFORE_SYNC = frozenset(
     kind.value
     for kind in (

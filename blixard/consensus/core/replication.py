@@ -37,7 +37,8 @@ def handle_append_response(raft: Raft, message: Message) -> None:
 def _handle_rejection(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term:
-        # In a single step, skip all entries whose terms the node cannot have (paper, end of 5.3).
+        # Up to `hint`, the follower has no term above `log_term`. Skip all of the leader's entries
+        # with higher terms at once, because they cannot match (Raft paper, end of 5.3).
         hint, _ = raft.log.find_conflict_by_term(hint, message.log_term)
     if progress.decrease_to(message.index, hint):
         if progress.state is _REPLICATE:
@@ -55,8 +56,8 @@ def record_ack(raft: Raft, node: int, progress: Progress, index: int) -> None:
     elif state is _PROBE:
         progress.become_replicate()
     elif progress.match + 1 >= raft.log.first_index():
-        # The node can now catch up from the log, even if it installed a different snapshot than the
-        # leader last sent.
+        # The node was waiting for a snapshot, but can now catch up from the leader's log. Resume
+        # replication, even if the node did not install the snapshot that was last sent.
         progress.become_probe()
         progress.become_replicate()
     # Acknowledgements of committed entries cannot advance the commit index.

@@ -14,7 +14,7 @@ ENTRY_OVERHEAD_BYTES = 16
 
 
 def count_fitting(entries: Sequence[Entry], max_bytes: int) -> int:
-    """Return how many of ``entries`` fit in ``max_bytes``. The first entry always counts."""
+    """Return how many of ``entries`` fit in ``max_bytes``. The first counts even if too big."""
     if max_bytes >= NO_LIMIT:
         return len(entries)
     size = 0

@@ -26,8 +26,8 @@ async def find_or_create_log(
 
     :param directory: the node's data directory, which must be locked.
     :param stored_identity: the identity stored in the directory, or None for a new node.
-    :param bootstrap_identity: generates the identity for a new log. Blocking. Raises a BlixardError
-        if this node must not start a new log.
+    :param bootstrap_identity: generates the cluster ID and node ID for a new log. Blocking. Raises
+        a BlixardError if this node must not start a new log.
     :raises BlixardError: FAILED_PRECONDITION if the log belongs to another cluster.
     """
     result = await client.retry_forever(partial(client.get, layout.cluster))

@@ -33,8 +33,8 @@ _log = structlog.get_logger(__name__)
 class EtcdClient:
     """An etcd client. Must be used from a single event loop.
 
-    While `retry_timeout` is not None, `retry_forever` gives up after that many seconds without a
-    response, or as soon as etcd rejects a call.
+    The engine sets `retry_timeout` only during startup. `retry_forever` then gives up after that
+    many seconds without a response, or as soon as etcd rejects a call.
     """
 
     def __init__(self, config: ClientConfig, *, outage_seconds: float) -> None:
@@ -160,7 +160,7 @@ class EtcdClient:
                 await self.back_off(error)
 
     async def retry_forever(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Return the result of an idempotent call, retrying indefinitely.
+        """Return the result of an idempotent call, retrying indefinitely except at startup.
 
         :raises LeaseLost, Compacted: if the call raises them.
         :raises BlixardError: only while `retry_timeout` is set (during startup), if etcd rejects

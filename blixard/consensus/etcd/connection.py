@@ -151,8 +151,8 @@ class Connection:
         if failed_index in self._channels and self._have_files_changed(
             self._channels[failed_index]
         ):
-            # The TLS files have changed, so retire the channel. Do not close it yet, because
-            # closing would cancel the calls that still use it.
+            # The TLS files have changed, so this endpoint needs a new channel. Do not close the old
+            # channel yet, because closing would cancel the calls that still use it.
             self._retired.append(self._channels.pop(failed_index))
         self._endpoint_index = (failed_index + 1) % len(self._config.endpoints)
 

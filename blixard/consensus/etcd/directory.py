@@ -12,7 +12,7 @@ from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.raft.identity import Identity, read_identity, write_identity
 from blixard.consensus.storage.raft.layout import translate_directory_errors
 
-_NO_LOG = 0  # placeholder log ID: there are no local log files to match
+_NO_LOG = 0  # the identity file has a field for the ID of the local log, which this engine lacks
 
 
 def create(directory: Path, identity: Identity) -> None:

@@ -69,13 +69,15 @@ class EtcdEngine:
         :param bootstrap_identity: generates this node's identity when it starts a new log.
             Blocking. Raises a BlixardError if the node must not start a new log.
         :param configuration: given this node's ID, returns the cluster's members according to the
-            applied state. Only the voters among those members can become the leader.
+            applied state. Only the voters among those members can become the leader, the one node
+            that writes to the log in etcd.
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             applies and acknowledges nothing more.
-        :param before_snapshot: called with an index before this node's snapshot removes the entries
-            up to that index from the log. Must sync any data that was derived from those entries.
-            Runs in a thread and may block. If it raises OSError, the log is not compacted.
+        :param before_snapshot: called with a snapshot's index before this node compacts the log up
+            to that index. Must fsync any data derived from the entries, which cannot be replayed
+            afterwards. Runs in a thread and may block. If it raises OSError, the log is not
+            compacted.
         """
         self._directory = directory
         self._bootstrap_identity = bootstrap_identity
@@ -177,7 +179,7 @@ class EtcdEngine:
         return await member.outbox.put(payload)
 
     async def read_index(self) -> int:
-        """Wait until all acknowledged writes are applied, and return that index."""
+        """Wait until all acknowledged writes are applied, and return the read index."""
         index = await self._require_serving().head.index()
         await self.wait_applied(index)
         return index
@@ -212,7 +214,7 @@ class EtcdEngine:
         """The cluster ID and node ID of this node. Available once the engine has started."""
         return self._require_serving().identity
 
-    # `Membership` and `Inbox`, see `EtcdMembership`.
+    # The `Membership` and `Inbox` interfaces. `EtcdMembership` implements the status methods.
 
     def status(self) -> RaftStatus:
         """Return the current status."""
@@ -256,7 +258,7 @@ class EtcdEngine:
 
     @property
     def follow_error(self) -> str:
-        """Always '', because only agent nodes follow a member, and this engine has no agents."""
+        """Always ''. Only the Raft engine has agents, the nodes that follow a member's log."""
         return ""
 
     def _require_serving(self) -> Member:

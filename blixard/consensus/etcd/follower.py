@@ -61,7 +61,7 @@ class Follower:
         self._revision = 0  # the etcd revision that the local state reflects
 
     async def load(self) -> None:
-        """Catch up with the log. First restore the snapshot if it is ahead of this node."""
+        """Catch up with the log, first restoring the state machine snapshot if it is newer."""
         while True:
             try:
                 await self._load()
@@ -88,7 +88,7 @@ class Follower:
                 await self._client.back_off(error)
 
     async def _check_history(self) -> None:
-        """Fail if etcd was restored to an earlier revision. A watch does not report a restore."""
+        """Fail if etcd itself was restored from an older backup, which a watch does not report."""
         revision = (await self._client.get(self._layout.head)).revision
         if revision < self._revision:
             raise _diverged_log_error(f"its revision decreased from {self._revision} to {revision}")

@@ -5,14 +5,14 @@
     PREFIX/cluster             the ID of the cluster that owns this log
     PREFIX/head                the index of the last entry; changes with each append
     PREFIX/log/LAST            commands appended together, keyed by their last index
-    PREFIX/live/appender       the elected appender; attached to its lease
+    PREFIX/live/appender       the node elected to write the log; attached to its lease
     PREFIX/live/nodes/NAME     a running node; attached to its lease
     PREFIX/offers/NAME         a node's commands to append, or a marker that they were appended
     PREFIX/snapshot            the pointer to the current snapshot
     PREFIX/snapshot/ID/N       the pieces of a snapshot
 
-The appender is the one elected node that writes to the log. The other nodes offer their commands to
-the appender.
+The appender is the one elected node that writes to the log. Each other node writes its commands to
+its key under offers/, where the appender picks them up.
 """
 
 from __future__ import annotations

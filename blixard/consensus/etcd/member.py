@@ -3,9 +3,8 @@
 - `blixard.consensus.etcd.session` renews this node's lease and campaigns to be the appender, the
   one node that writes to the log.
 - `blixard.consensus.etcd.sender` appends this node's proposals, or offers them to the appender.
-- `blixard.consensus.etcd.follower` applies the log and passes results to the proposers. The
-  `follower` task runs on every node. Even the appender gets the results of its own commands from
-  that task.
+- `blixard.consensus.etcd.follower` applies the log and passes results to the proposers. Despite its
+  name, this task runs on every node, including the appender.
 
 Snapshots are taken in separate tasks.
 """
@@ -102,7 +101,7 @@ class Member:
         )
 
     async def recover(self) -> None:
-        """Register this node's name and catch up with the end of the log."""
+        """Register this node's name in etcd and catch up with the end of the log."""
         await self._session.register()
         await self._follower.load()
 
@@ -132,7 +131,7 @@ class Member:
             task.cancel()
 
     async def stop(self) -> None:
-        """Stop the tasks, and release this node's name and the appender role."""
+        """Stop the tasks, and give up this node's registration in etcd and the appender role."""
         self.halt()
         if self._tasks:
             await asyncio.wait(self._tasks)

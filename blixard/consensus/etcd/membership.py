@@ -1,8 +1,8 @@
 """Provides the `Membership` view for a cluster whose log is in etcd.
 
-The members table in the replicated state is the only record of membership, so there is no Raft
-configuration to keep in step with that table. The appender (the elected node that writes to the
-log) is reported as the leader.
+This engine has no Raft configuration of its own, so the reported configuration is derived from the
+members table in the replicated state. The appender (the elected node that writes to the log) is
+reported as the leader.
 """
 
 from __future__ import annotations

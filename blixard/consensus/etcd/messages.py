@@ -1,7 +1,8 @@
 """Builds etcd requests and converts etcd responses to plain values.
 
-The message classes come from ``descriptors.binpb``, built by scripts/compile-schema. A local copy
-suffices because etcd's API is stable and this engine needs only about a dozen messages.
+The message classes come from ``descriptors.binpb``, built by scripts/compile-schema. The
+descriptors are a local copy of part of etcd's protobuf schema. A copy suffices because etcd's API
+is stable and this engine needs only about a dozen messages.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ class Options:
     """Limits on memory and time. Each is an upper bound, not a target."""
 
     lease_seconds: int = 10
-    """The lease TTL: how long the node that writes the log can be unreachable before failover."""
+    """The etcd lease TTL: another node takes over if the log's writer is unreachable this long."""
 
     snapshot_entries: int = 10_000
     """Number of entries since the last snapshot that triggers the next snapshot."""

@@ -109,7 +109,7 @@ class Outbox:
             return
         (item,) = items
         if item.revision < self.revision:
-            return  # stale read: the log has already shown a later change
+            return  # stale read: a later revision of the offer key is already known
         stored = unpack(item, CommandBatch)
         if stored.origin == self.origin and not stored.payloads:
             self.mark_appended(stored.number, item.revision)
@@ -123,7 +123,7 @@ class Outbox:
             self.revision, self.offered = revision, True
 
     def mark_appended(self, number: int, revision: int) -> None:
-        """Record that a batch was appended at `revision`, which also updated the offer key."""
+        """Record that the transaction at `revision` appended a batch and wrote its marker."""
         if revision > self.revision:
             self.revision, self.offered = revision, False
         if self._current is not None and self._current.number == number:

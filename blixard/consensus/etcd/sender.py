@@ -157,8 +157,9 @@ class Sender:
     ) -> m.TxnResult | None:
         """Run a transaction and return its result.
 
-        Returns None if etcd rejected the transaction and it is known whether `own_batch` was
-        stored. That outcome has then been recorded in the outbox.
+        Returns None if etcd rejected the transaction and the outcome of `own_batch` is certain. The
+        outbox then has that outcome: the batch failed, or etcd stored it despite a full database.
+        Any other rejection is raised, so that the step is retried.
         """
         try:
             return await self._client.commit(conditions, then, else_)

@@ -36,8 +36,9 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(slots=True)
 class AppenderTerm:
-    """The state that this node keeps while it is the appender, since the revision `elected`.
+    """The state that this node keeps while it is the appender.
 
+    `elected` is the etcd revision of this node's election.
     `head` is the index of the last entry and the revision of its append, or None until it is read.
     `offers` maps other nodes' offer keys to the mod revision and the batch of each. `ended` is
     true once etcd has shown that this node is no longer the appender.
@@ -161,7 +162,7 @@ class LeaseSession:
                 )
 
     async def _supersede(self, existing: m.Item) -> None:
-        """Free this node's name, which is still registered in the key `existing`.
+        """Clear the key `existing`, an older registration under this node's name.
 
         If an earlier run of this node wrote the key, revoke that run's lease. Otherwise wait for
         the lease to expire.

@@ -27,8 +27,9 @@ _log = structlog.get_logger(__name__)
 class Snapshotter:
     """Takes snapshots. Any node may take a snapshot, not only the node that writes the log.
 
-    The pieces of a snapshot are written first. One transaction then makes the snapshot current and
-    deletes the data that it replaces.
+    A snapshot is first written in pieces that each fit in an etcd value. One transaction then sets
+    the pointer key, which names the current snapshot, and deletes the data that the snapshot
+    replaces.
 
     :param before_snapshot: blocking; see ``before_snapshot`` in `EtcdEngine`.
     :param on_failure: called with an exception that indicates a bug.
@@ -102,7 +103,7 @@ class Snapshotter:
                 ) from error
 
     async def _save(self, index: int, data: bytes) -> None:
-        """Write the snapshot, and retry if an older snapshot became current during the write."""
+        """Write the snapshot, and retry if another node publishes an older snapshot meanwhile."""
         while True:
             result = await self._client.retry(partial(self._client.get, self._layout.snapshot))
             pointer_revision = result.items[0].revision if result.items else 0

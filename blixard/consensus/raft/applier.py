@@ -99,8 +99,8 @@ class Applier:
         """Apply entries in order.
 
         :param apply_change: applies a configuration change.
-        :param on_yield: called after every ``slice_entries`` entries, to do work that does not
-            depend on the remaining entries.
+        :param on_yield: called after every ``slice_entries`` entries, so that the caller can send
+            heartbeats and serve reads during a long batch.
 
         Raises `ApplyError`. The result of the failed entry is then not reported to its proposer.
         """

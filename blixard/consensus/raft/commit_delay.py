@@ -1,7 +1,8 @@
 """Delays commit index updates briefly so that they can be piggybacked on the next append.
 
 Without the delay, a leader that receives one command at a time would send each member two messages
-per command and receive two responses (docs/development/decisions/043).
+per command (the entry, then the new commit index) and receive two responses
+(docs/development/decisions/043).
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _APP = MessageKind.APP
 
 
 class CommitDelay:
-    """Holds back APP messages that carry only a commit index. Performs no I/O.
+    """Holds back APP (AppendEntries) messages that carry only a commit index. Performs no I/O.
 
     At most one message is held per recipient.
     """
@@ -33,8 +34,9 @@ class CommitDelay:
     def mark_awaited(self, index: int) -> None:
         """Record that a caller on another node is waiting for the entry at ``index``.
 
-        Updates to a member are then sent without delay, until the member has been sent a commit
-        index of at least ``index``.
+        That caller gets its result only when its node learns of the commit. The delay is therefore
+        suspended for each member until that member has been sent a commit index of at least
+        ``index``.
         """
         self._awaited_index = max(self._awaited_index, index)
 

@@ -153,8 +153,8 @@ class Driver:
     ) -> None:
         """Pass messages from another member to the core.
 
-        :param with_snapshot: whether the snapshot data is already on disk. If not, SNAP messages
-            are dropped.
+        :param with_snapshot: accept SNAP messages. A snapshot's data is transferred separately, and
+            must be on disk before the core gets the message.
         """
         if self._halted:
             return
@@ -208,8 +208,8 @@ class Driver:
 
     def _schedule_tick(self) -> None:
         # Schedule each tick only when the previous tick runs. If the event loop or the host stalls,
-        # the missed ticks are skipped instead of firing in a burst, so queued messages are handled
-        # before an election can start.
+        # the missed ticks are skipped. A burst of ticks could start an election before the leader's
+        # queued heartbeats are handled.
         self._timer = asyncio.get_running_loop().call_later(self._options.tick_seconds, self._tick)
 
     def _tick(self) -> None:
@@ -321,14 +321,14 @@ class Driver:
             )
 
     def _apply_conf_change(self, change: ConfChange) -> ConfState:
-        # Send the delayed commit index updates first. Once the leader has applied a member's
-        # removal, it sends nothing more to that member. The delayed update is how the member learns
-        # that its removal is committed.
+        # `MessageSender` briefly holds back commit index updates. Send them first, because the
+        # leader sends nothing more to a member after applying that member's removal. Without the
+        # update, that member would not learn that its removal is committed.
         self._sender.flush()
         return self._core.apply_conf_change(change)
 
     async def _work_while_waiting(self, call: asyncio.Future[T], *, early: bool = False) -> T:
-        """Wait for a blocking call while doing work that does not depend on it.
+        """Wait for a call in the log thread, and meanwhile send messages and serve reads.
 
         :param early: whether entries that are committed meanwhile may be applied.
         """

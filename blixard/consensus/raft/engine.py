@@ -58,9 +58,10 @@ class RaftEngine:
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             writes, sends and acknowledges nothing more.
-        :param before_snapshot: called with an index before a snapshot removes the entries up to
-            that index from the log. Must sync any data that was derived from those entries. Runs in
-            a thread and may block. If it raises OSError, the log is not compacted.
+        :param before_snapshot: called with a snapshot's index before the log is compacted up to
+            that index. Must fsync any data derived from the entries, which cannot be replayed
+            afterwards. Runs in a thread and may block. If it raises OSError, the log is not
+            compacted.
         :param worker: creates a worker thread with the given name.
         """
         self._machine = machine
@@ -178,13 +179,12 @@ class RaftEngine:
     def submit(self, payload: bytes) -> asyncio.Future[object]:
         """Propose a command and return a future for its result.
 
-        Use this method to await many commands together. This method is cheaper than creating a task
-        for each `propose` call.
+        To await many commands together, this method is cheaper than a task per `propose` call.
         """
         return self._require_serving().submit(payload)
 
     async def read_index(self) -> int:
-        """Wait until all acknowledged writes are applied, and return that index."""
+        """Wait until all acknowledged writes are applied, and return the read index."""
         return await self._require_serving().read_index()
 
     @property
@@ -268,7 +268,7 @@ class RaftEngine:
         return self._require_serving().append_forwarded(payloads)
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Yield update frames for an agent node that has applied up to index ``after``."""
+        """Yield the committed entries after index ``after``, as frames for an agent node."""
         return self._require_serving().stream_updates(agent, after)
 
 

@@ -43,7 +43,7 @@ class ProposalForwarder:
         )
 
     def resume(self) -> None:
-        """Allow forwarding again, after a tick or a leader change."""
+        """End the pause that follows a rejection. Called on each tick and leader change."""
         self._paused = False
 
     async def close(self) -> None:

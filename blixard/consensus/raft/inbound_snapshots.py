@@ -15,7 +15,8 @@ T = TypeVar("T")
 DeliverCallback = Callable[[], Awaitable[None]]
 """Delivers the SNAP message of a completely received snapshot.
 
-The recipient is the Raft core or, on a node that is not a Raft member, the `Agent`.
+A SNAP message is Raft's InstallSnapshot without the data. A Raft member passes the message to its
+core. A node that only copies the log passes the message to its `Agent`.
 """
 
 

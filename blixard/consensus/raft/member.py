@@ -185,14 +185,15 @@ class Member(NodeBase):
         return self.driver.append_forwarded(payloads)
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Yield update frames for an agent node that has applied up to index ``after``."""
+        """Yield the committed entries after index ``after``, as frames for an agent node."""
         return self._publisher.stream_updates(agent, after)
 
     def _wake(self) -> None:
         self.driver.wake()
 
     def _compaction_limit(self, index: int) -> int:
-        # Only the leader sends snapshots to members. On any other node, `progress` is empty.
+        # Keep the entries that a node will need after the snapshot that it is being sent. Only the
+        # leader does so for members: on any other node, `progress` is empty.
         progress = self._core.status().progress
         self._member_retention.update({node: peer.match for node, peer in progress.items()})
         return min(
@@ -203,8 +204,8 @@ class Member(NodeBase):
     def _status_update(self) -> Update:
         status = self._core.basic_status()
         # A partitioned or removed learner keeps its last known leader. If that leader has been
-        # silent for a long time, report that there is no leader, so that the learner's agents
-        # switch to another member.
+        # silent for a long time, report that there is no leader, so that the agents that follow
+        # this learner switch to another member.
         has_leader_contact = (
             self._core.ticks_since_leader_contact <= 2 * self._options.election_ticks
         )

@@ -37,7 +37,7 @@ class NodeBase(ABC):
         return result
 
     async def read_index(self) -> int:
-        """Wait until all acknowledged writes are applied, and return that index."""
+        """Wait until all acknowledged writes are applied, and return the read index."""
         result = self._reads.join()
         self._wake()
         return await result

@@ -48,7 +48,7 @@ class Options:
     """Maximum bytes of entries in one message. A message can always hold one entry."""
 
     apply_bytes: int = MIB // 4
-    """Maximum bytes of entries applied per `Ready`."""
+    """Maximum bytes of entries applied per `Ready` (one batch of work from the Raft core)."""
 
     slice_entries: int = 64
     """Number of entries applied before yielding to the event loop."""

@@ -49,12 +49,12 @@ class Network(Protocol):
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """Ask the leader to append commands to its log.
 
-        Raises UNAVAILABLE if the member is not the leader or is unreachable. If `retry_after` is
-        set, the commands are definitely not in the log. Otherwise the outcome is unknown.
+        Raises UNAVAILABLE if the member is not the leader or is unreachable. If the error has a
+        `retry_after`, the commands are definitely not in the log. Otherwise the outcome is unknown.
         """
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """Stream a member's updates to an agent that has applied up to ``after``.
+        """On an agent, stream the committed entries after index ``after`` from member ``to``.
 
         See `Inbox.stream_updates`. Raises UNAVAILABLE if the node is unreachable or is not a Raft
         member.
@@ -78,7 +78,7 @@ class InboundSnapshot(Protocol):
         """Verify the snapshot and pass its SNAP message to the Raft core.
 
         Raises FAILED_PRECONDITION if bytes are missing, and INTERNAL if the data does not match the
-        offer.
+        `SnapshotOffer` that the sender announced.
         """
 
     async def close(self) -> None:
@@ -116,4 +116,4 @@ class Inbox(Protocol):
         """
 
     async def read_index(self) -> int:
-        """Wait until all acknowledged writes are applied, and return that index."""
+        """Wait until all acknowledged writes are applied, and return the read index."""

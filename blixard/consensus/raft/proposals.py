@@ -24,7 +24,8 @@ RESULTS_MAX = 65_536
 class Proposal:
     """A pending proposal, with the future for its result and its submission time.
 
-    ``payload`` is empty for a configuration change, which must not be proposed again.
+    ``payload`` is empty for a configuration change. If the entry of such a change is lost, the
+    proposal fails instead of being retried.
     """
 
     __slots__ = ("payload", "result", "submitted_at")
@@ -125,7 +126,8 @@ class Proposals:
             if index > self._applied and term >= self._term:
                 by_index[index] = proposal
             elif (applied := self._results.get(index)) is None:
-                # Either a later term has begun, or a snapshot covered this index.
+                # Either a later term has begun, so the entry is lost, or this node skipped the
+                # entry by restoring a snapshot, so its result is unknown.
                 self._resolve_without_result(proposal, lost=index > self._applied)
             elif applied[0] == term:
                 proposal.resolve(applied[1])
@@ -201,7 +203,7 @@ class Proposals:
     # Waiting, timeouts and failures.
 
     def await_entry(self, position: LogPosition) -> asyncio.Future[object]:
-        """Return a future for the result of an entry that this leader appended directly."""
+        """Return a future for the result of a configuration change, which bypasses the queue."""
         result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.mark_appended(position, (Proposal(b"", result, self._now()),))
         return result
@@ -240,11 +242,10 @@ class Proposals:
                 by_index.pop(index).fail(copy_error(error))
 
     def fail_all(self, error: BlixardError, unknown_outcome_message: str) -> None:
-        """Fail all proposals.
+        """Fail all proposals with ``error``.
 
-        Queued proposals fail with ``error``. Appended proposals may still be committed. If
-        ``error`` is UNAVAILABLE, they fail with `OutcomeUnknown` and ``unknown_outcome_message``
-        instead.
+        If ``error`` is UNAVAILABLE, proposals that are already in a log get `OutcomeUnknown` with
+        ``unknown_outcome_message`` instead, because they may still be committed.
         """
         while batch := self.take_batch():
             for proposal in batch:

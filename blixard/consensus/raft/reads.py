@@ -60,7 +60,7 @@ class PendingReads:
     def retry_round(self, before: float = float("inf")) -> None:
         """Retry the current round, because its request may have been lost.
 
-        Does nothing unless the round began earlier than the time ``before``.
+        Only a round that began earlier than the time ``before`` is retried.
         """
         if self._in_flight and self._started_at < before:
             # Remember this round's reads, so that a late response still confirms them. If late
@@ -101,7 +101,10 @@ class PendingReads:
         self._in_flight = _expire_waiters(self._in_flight, before)
 
     def expire_confirmed(self, before: float) -> None:
-        """Fail old confirmed reads. Without a leader, their read index may never be applied."""
+        """Fail confirmed reads that were submitted at or before the time ``before``.
+
+        Called while there is no leader, because their read index may then never be applied.
+        """
         remaining = [
             (index, _expire_waiters(waiting, before)) for index, waiting in self._confirmed
         ]

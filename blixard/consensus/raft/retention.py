@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 HELD_COMPACTIONS_MAX = 32
-"""Number of compactions for which the log keeps the entries that a lagging node needs.
+"""How many compactions a lagging node may hold back before the log is compacted anyway.
 
 The limit bounds the disk space used by the log.
 """

@@ -1,7 +1,7 @@
 """Defines the storage and worker thread interfaces that the engine depends on.
 
-A simulation supplies its own implementations. The engine takes time from the event loop and
-randomness from a constructor argument.
+Simulation tests supply their own implementations. Time and randomness need no interface here: the
+engine uses the event loop's clock and a random function that is passed to its constructor.
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ class Snapshotter:
 
     :param compaction_limit: given a snapshot's index, returns the index up to which the log may be
         compacted.
-    :param before_snapshot: called with the snapshot's index. Flushes to disk the files that are
-        written from log entries, such as the audit log. Blocking.
+    :param before_snapshot: called with the snapshot's index. Flushes to disk the files derived from
+        Raft entries, such as the audit log, because compacted entries cannot be replayed. Blocking.
     :param log_worker: the log thread.
     :param snapshot_worker: the snapshot thread.
     :param on_failure: called with the exception from a failed sync or a bug.

@@ -1,13 +1,14 @@
 """Implements an append-only log of records in segment files.
 
-An entry is permanently in the log once `Log.append` returns. Each segment is named after the index
+A record is permanently in the log once `Log.append` returns. Each segment is named after the index
 of its first record. Only the last segment is written to, so only that segment can have a torn write
 after a crash.
 
-Syncing a file that has grown requires a file system journal commit. The log can therefore
-preallocate space by writing zeros after the last record, which later writes overwrite. On ext4 this
-halves the median fdatasync time for 64 records (from 226 to 128 µs). The length of the last file
-thus does not indicate the end of the log: the log ends after the last valid record.
+Syncing a file that has grown requires a file system journal commit. To avoid that cost, the log can
+preallocate space by writing zeros after the last record. Later records overwrite the zeros. On
+ext4, preallocation halves the median fdatasync time for 64 records (from 226 to 128 µs). Because of
+the zeros, the length of the last file does not indicate the end of the log: the log ends after the
+last valid record.
 
 The caller can supply an opening record: the first record of each new segment, which is written
 before the segment's file is renamed into place. If that record summarizes the earlier segments,
@@ -129,7 +130,7 @@ class Log:
 
     @property
     def first_index(self) -> int:
-        """Index of the first entry, or of the next entry to be written if the log is empty."""
+        """Index of the first record, or of the next record to be written if the log is empty."""
         return self._segments[0].first_index
 
     @property
@@ -139,11 +140,11 @@ class Log:
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry, or `first_index` - 1 if the log is empty."""
+        """Index of the last record, or `first_index` - 1 if the log is empty."""
         return self._segments[-1].last_index
 
     def entries(self, after: int) -> Iterator[Record]:
-        """Yield the entries after index ``after`` in order, reading one segment at a time."""
+        """Yield the records after index ``after`` in order, reading one segment at a time."""
         for segment in list(self._segments):
             if segment.last_index > after:
                 for record in segment.records():
@@ -151,7 +152,7 @@ class Log:
                         yield record
 
     def append(self, payloads: Sequence[bytes]) -> int:
-        """Append and sync the payloads, and return the index of the last entry.
+        """Append and sync the payloads, and return the index of the last record.
 
         Raises the same errors as `write`.
         """
@@ -200,7 +201,7 @@ class Log:
         return written
 
     def trim(self, through: int) -> None:
-        """Delete the segments that contain no entry above index ``through``.
+        """Delete the segments that contain no record above index ``through``.
 
         The last segment is always kept. Raises OSError, or `StorageError` if a sync fails. After an
         error the log is still valid, only longer than requested.
@@ -213,7 +214,7 @@ class Log:
             sync_directory_entries(self._directory)
 
     def close(self) -> None:
-        """Remove the preallocated zeros and close the file. Appended entries are already synced."""
+        """Remove the preallocated zeros and close the file. Appended records are already synced."""
         try:
             if self._file_size > self._segments[-1].size:
                 os.ftruncate(self._fd, self._segments[-1].size)
@@ -222,7 +223,8 @@ class Log:
 
     def _rotate(self) -> None:
         tail = self._segments[-1]
-        # Only the last segment may have a torn write or trailing zeros.
+        # Truncate and sync this segment before creating the next, because recovery accepts a torn
+        # write or trailing zeros only in the last segment.
         has_zeros = self._file_size > tail.size
         if has_zeros:
             os.ftruncate(self._fd, tail.size)

@@ -10,8 +10,8 @@ Record, 32 bytes plus the payload::
 
 ``synced`` is the index up to which the log was known to be durable when the record was written.
 This field distinguishes a torn write from corruption. The records of one write can reach the disk
-in any order, so a valid record after an invalid record does not prove corruption. The proof is a
-later record whose ``synced`` value shows that the invalid record had already been durable. No
+in any order, so a valid record after an invalid record does not prove corruption. Corruption is
+proven only if a later record's ``synced`` value is at least the index of the invalid record. No
 record follows the last write before a shutdown, so corruption in that write is treated as a torn
 write.
 
@@ -21,8 +21,8 @@ reused, so a ``synced`` value stays true.
 
 Both record checksums are seeded with the segment's random salt, so neither a crafted payload nor a
 stale disk block can pass as a record. The head of a record (length, payload CRC, index and
-``synced``) has its own checksum. The search for later records after an invalid record therefore
-does not have to verify any payloads.
+``synced``) has its own checksum. After an invalid record, the scan can therefore trust the
+``synced`` values of later records without verifying their payloads.
 
 The checksum is zlib's CRC-32. Like CRC-32C it detects every burst error of up to 32 bits, and the
 standard library implements it in C. CRC-32C would add a dependency without being stronger.

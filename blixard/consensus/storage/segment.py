@@ -47,9 +47,9 @@ _log = structlog.get_logger(__name__)
 class Segment:
     """A segment file's index range and size. ``last_index`` is first_index - 1 if it is empty.
 
-    ``size`` counts only valid records. ``torn_bytes`` counts the invalid bytes after those records,
-    and becomes 0 when the file is truncated. ``torn_detail`` explains why those bytes are invalid,
-    and is empty if they are all zeros.
+    ``size`` is the length in bytes up to the end of the valid records. ``torn_bytes`` counts the
+    invalid bytes after those records, and becomes 0 when the file is truncated. ``torn_detail``
+    explains why those bytes are invalid, and is empty if they are only preallocated zeros.
     """
 
     path: Path

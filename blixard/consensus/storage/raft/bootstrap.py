@@ -1,4 +1,4 @@
-"""Creates a member's initial files, for a new cluster, a join or an upgrade to Raft.
+"""Creates a member's initial files, for a new cluster, a join or an upgrade of a pre-Raft node.
 
 The identity file is always written last, atomically. Until then the directory belongs to no member,
 and the next attempt discards the files of an interrupted attempt.
@@ -66,8 +66,8 @@ def create_for_bootstrap(
 def create_for_join(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
     """Initialize ``directory`` for a joining node, which gets all state from the cluster.
 
-    :param members: the Raft members. Needed for an agent node (a non-member), which must open the
-        connection itself and so needs to know the members.
+    :param members: the Raft members. Only an agent node (a non-member) needs this list, because no
+        leader contacts an agent: the agent must connect to a member itself.
 
     Raises the same errors as `create_for_bootstrap`, except INVALID_ARGUMENT.
     """
@@ -107,8 +107,8 @@ def write_initial_files(
 ) -> None:
     """Write a snapshot, then a log that continues from it, and finally the identity.
 
-    :param hard_state: the hard state at the snapshot. The stored commit index then advances to the
-        end of each of ``batches``.
+    :param hard_state: the hard state at the snapshot. The entries in ``batches`` follow the
+        snapshot and are stored as committed.
     :param before_identity: called once everything except the identity is durable.
 
     The caller must hold the lock and must have checked that existing files can be discarded. Raises

@@ -32,7 +32,8 @@ class EntryIndex:
         self.base = base
         self.base_term = base_term
         self._offsets = array("Q")
-        # _totals[k] is the total size of the first k entries plus an arbitrary constant.
+        # _totals[k] is the total size of the first k entries plus a constant that `compact` leaves
+        # behind. Only differences between totals are used.
         self._totals = array("Q", [0])
         self._terms: RunLengthMap[int] = RunLengthMap()
         self._segments: RunLengthMap[Segment] = RunLengthMap()
@@ -43,12 +44,12 @@ class EntryIndex:
         return self.base + len(self._offsets)
 
     def extend(self, entries: Sequence[Entry], segment: Segment, offset: int) -> None:
-        """Make ``entries`` the end of the log. Their consecutive records start at ``offset``.
+        """Index ``entries``, replacing any existing entries from their first index onwards.
 
-        ``entries`` must be non-empty and ordered, and must leave no gap. If the first entry is at
-        or below ``base``, the base is lowered and all indexed entries are dropped. That can happen
-        during the replay of a log whose first segments were deleted: a later record may overwrite
-        an entry that was in a deleted segment.
+        Their records start at ``offset`` in ``segment``. ``entries`` must be non-empty and ordered,
+        and must leave no gap. If the first entry is at or below ``base``, the base is lowered and
+        all indexed entries are dropped. That can happen during the replay of a log whose first
+        segments were deleted: a later record may overwrite an entry that was in a deleted segment.
         """
         first = entries[0].index
         if first <= self.base:

@@ -1,4 +1,4 @@
-"""Reads a range of consecutive entries from one segment."""
+"""Reads a range of consecutive entries from one segment file of the Raft log."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ def create_sole_voter(
 ) -> None:
     """Initialize ``directory`` for the only voter of the recovered cluster.
 
-    :param after: the entry from which the log continues. Its configuration is ignored.
+    :param after: the index and term after which the new log starts; ``conf_state`` is ignored.
     :param state: the state machine's initial data, in chunks.
 
     Files of an interrupted attempt are discarded. Raises FAILED_PRECONDITION if the directory is in

@@ -33,11 +33,11 @@ class _IdentityFile(msgspec.Struct, frozen=True, kw_only=True):
     version: int
     identity: Identity
     log_id: str
-    """A random ID that is also stored in the log, to detect files mixed from different logs."""
+    """A random ID that is also stored in the log, to detect a log from another data directory."""
 
 
 def write_identity(directory: Path, identity: Identity, log_id: int) -> None:
-    """Publish the identity file, which marks the directory as a member's. Raises OSError."""
+    """Write the identity file, which marks the directory as initialized. Raises OSError."""
     file = _IdentityFile(version=VERSION, identity=identity, log_id=f"{log_id:016x}")
     write_checksummed(directory / IDENTITY, file)
 

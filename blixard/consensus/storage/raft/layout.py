@@ -8,9 +8,10 @@
     states/*.snapshot     the snapshots
     incoming/             snapshots being received from the leader
 
-The earlier single-node engine used ``log/*.log`` and ``snapshots/*.snapshot``. After the upgrade,
-``log`` contains only a guard file, whose name is not a number. The single-node engine refuses to
-start if it finds such a file, so an old version cannot start an empty log in this directory.
+Before Blixard used Raft, its single-node engine wrote ``log/*.log`` and ``snapshots/*.snapshot``.
+After the upgrade to Raft, ``log`` contains only a guard file. The single-node engine expects
+numeric file names there, and refuses to start because the guard file's name is not a number. So an
+old version cannot start an empty log in this directory.
 """
 
 from __future__ import annotations

@@ -152,7 +152,7 @@ class RaftLog:
         self._align_hard_state(directory, newest, reset)
 
     def _align_hard_state(self, directory: Path, newest: SnapshotMeta, reset: Reset | None) -> None:
-        """Raise the term and commit index to the values that the snapshot and the log imply."""
+        """Advance the term and commit index to the values that the snapshot and the log imply."""
         view = self._view
         state = view.hard_state
         last, last_term = (
@@ -168,8 +168,8 @@ class RaftLog:
             )
         term = max(state.term, last_term, newest.term)
         # A torn write may have stored entries of a new term but not the hard state with that term.
-        # Clearing the vote is then safe. If this node had voted in the new term, it would have
-        # synced that term and vote in an earlier write.
+        # Adopt that term without a vote. This node cannot have voted in the new term, because it
+        # would have synced the term and the vote in an earlier write.
         state = HardState(
             term=term,
             vote=state.vote if term == state.term else 0,
@@ -243,8 +243,8 @@ class RaftLog:
         """Drop the entries up to ``index``, which a durable snapshot must cover.
 
         Segments without remaining entries are deleted. The hard state that they held is preserved
-        in the checkpoint record that starts each later segment. Raises OSError; the log is then
-        valid but longer on disk.
+        in the checkpoint record that starts each later segment. Raises OSError if a segment cannot
+        be deleted, which leaves the log valid.
         """
         with self._lock:
             if index > self._view.entries.base:

@@ -10,9 +10,9 @@ endian, and the first byte gives the type::
 
 Records are replayed in the order of writing, and later records override earlier records:
 
-- An *entry* becomes the end of the log and discards earlier entries with the same or a higher
-  index. A conflicting suffix is thus truncated by appending its replacement. The file itself is not
-  truncated or overwritten, so a power loss cannot leave a partial truncation.
+- An *entry* becomes the end of the log and discards previously written entries with the same or a
+  higher index. A conflicting suffix is thus truncated by appending its replacement. The file itself
+  is not truncated or overwritten, so a power loss cannot leave a partial truncation.
 - A *hard state* replaces the previous hard state.
 - A *reset* records an installed snapshot. The log is emptied and continues after the named entry.
 - A *checkpoint* starts each segment and summarizes all earlier records, so that earlier segments
@@ -21,8 +21,8 @@ Records are replayed in the order of writing, and later records override earlier
 One write contains an optional reset, then the entries, then the hard state. A crash may leave only
 a prefix of the write on disk. Because the hard state comes last, the commit index in such a prefix
 is never beyond the end of the log. The prefix may lack the hard state that belongs to its entries.
-`RaftLog.open` then infers the term from the entries, and the Raft core infers which configuration
-changes were already committed.
+`RaftLog.open` then infers the term from the entries. The Raft core makes up for the lost commit
+index by treating every configuration change but the last as committed.
 """
 
 from __future__ import annotations

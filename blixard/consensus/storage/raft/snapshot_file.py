@@ -36,7 +36,7 @@ _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 
 class SnapshotRef(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies a snapshot's content by the size of its file and the SHA-256 at its end."""
+    """Identifies a snapshot's content by its file size and the SHA-256 at the end of the file."""
 
     size: int
     sha256: bytes
@@ -53,7 +53,7 @@ class SnapshotFile:
 
     @property
     def descriptor(self) -> Snapshot:
-        """The `Snapshot` for a SNAP message, with an encoded `SnapshotRef` instead of the state."""
+        """The `Snapshot` for an InstallSnapshot message. Its data is only a `SnapshotRef`."""
         return Snapshot(self.meta, _encoder.encode(self.ref))
 
     def read_data(self) -> Iterator[bytes]:

@@ -1,9 +1,10 @@
 """Receives a snapshot from the leader in pieces and resumes interrupted transfers.
 
-``incoming.part`` holds the data received so far. ``progress`` records the offer and how many bytes
-are durable. Both files survive a restart and are replaced if another snapshot is offered. Once the
-data is complete and matches the offered SHA-256, the file is renamed to ``INDEX-SHA256.whole``.
-Other transfers leave that file untouched while it waits to be installed.
+``incoming.part`` holds the data received so far. ``progress`` records the leader's offer (the
+snapshot's metadata, size and SHA-256) and how many bytes are durable. Both files survive a restart
+and are replaced if another snapshot is offered. Once the data is complete and matches the offered
+SHA-256, ``incoming.part`` is renamed to ``INDEX-SHA256.whole``. Later transfers leave the renamed
+file untouched, because it may be about to be installed.
 """
 
 from __future__ import annotations
@@ -101,8 +102,8 @@ class SnapshotReceiver:
                 "piece", f"the piece extends beyond the offered size of {self.offer.ref.size} bytes"
             )
         if not piece:
-            # Skip the write, because no file is open if the snapshot is already complete. In that
-            # case, only an empty piece passes the checks above.
+            # If an earlier transfer completed this snapshot, no file is open to write to. The
+            # checks above have then rejected every piece except an empty one.
             return
         with translate_write_errors(self._directory):
             try:

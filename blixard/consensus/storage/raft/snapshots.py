@@ -4,8 +4,8 @@ The two newest snapshots are kept, along with the log since the older snapshot. 
 newest snapshot therefore causes a longer replay but no data loss.
 
 A snapshot at index 0 has no data. A joining member starts with such a snapshot and an empty
-configuration. A node that is upgraded from the single-node engine also gets such a snapshot if the
-old engine had taken no snapshot. The configuration then has that node as the only voter (see
+configuration. A node that is upgraded from the pre-Raft single-node engine without any snapshot
+also starts at index 0, but with itself as the only voter (see
 `blixard.consensus.storage.raft.upgrade`).
 """
 
@@ -114,7 +114,7 @@ class SnapshotDirectory:
             self.newest = SnapshotFile(path, received.meta, received.ref, received.data_offset)
 
     def delete_older(self) -> None:
-        """Delete all snapshots but the newest. The log must already be reset to that snapshot."""
+        """Delete all snapshots but the newest. The log must already start at that snapshot."""
         with self._lock:
             self._prune(1)
 

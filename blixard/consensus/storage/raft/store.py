@@ -1,7 +1,7 @@
 """Provides `RaftStore`, which stores a member's identity, hard state, entries and snapshots.
 
 The driver writes to the store, and the core reads from it through `LogStorage`. Methods block on
-disk I/O. `RaftStore.save` and `RaftStore.compact` must be called from the log thread.
+disk I/O. `RaftStore.save` and `RaftStore.compact` must be called from a single thread.
 `RaftStore.save_snapshot` and a `SnapshotReceiver` may run concurrently in one other thread.
 `LogStorage` reads may come from any thread at any time and see a `save` once it has returned.
 
@@ -159,7 +159,7 @@ class RaftStore:
         """Return the newest snapshot. Its data is an encoded `SnapshotRef`, not the state.
 
         The driver sends the bytes of `newest_snapshot` separately. The recipient stores them with
-        `receive` before it passes the message to its core.
+        `receive` before it passes the SNAP (InstallSnapshot) message to its core.
         """
         newest = self.newest_snapshot
         if newest is None:
@@ -188,18 +188,18 @@ class RaftStore:
     ) -> None:
         """Store the contents of a `Ready` durably, with one fdatasync of the log.
 
-        ``snapshot``, which must have been stored by `receive`, replaces the log first.
+        First, ``snapshot`` replaces the log. Its data must have been stored through `receive`.
         ``entries`` then replace existing entries from their first index onwards; entries that a
         snapshot covers are skipped. Without ``must_sync``, a change of only the commit index is not
         synced.
 
-        This method accepts any entry that fits in a record, because it is too late to reject an
+        This method does not check the size of entries, because it is too late to reject an
         entry that the cluster may have committed. The driver limits commands to
         `blixard.consensus.storage.record.PAYLOAD_BYTES_MAX` before proposing them.
 
         Raises UNAVAILABLE if the disk is full. Nothing may then be sent or acknowledged, and the
         call can be repeated. The log is unchanged, but ``snapshot`` may already have been moved
-        into place; a restart handles that state.
+        into place. If the node restarts then, `open` resets the log to that snapshot.
 
         Raises ValueError for changes that a correct core never makes (a reverted term or vote, a
         replaced committed entry, a gap), FAILED_PRECONDITION if the snapshot has not been received,
@@ -226,8 +226,9 @@ class RaftStore:
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, but not beyond the oldest retained snapshot.
 
-        Keeping the log since the older snapshot allows recovery if the newer snapshot is corrupt.
-        Raises UNAVAILABLE if a file cannot be deleted. The log is then still valid, only longer.
+        Two snapshots are retained. Keeping the log since the older snapshot allows recovery if the
+        newer snapshot is corrupt. Raises UNAVAILABLE if a file cannot be deleted. The log is then
+        still valid, only longer.
         """
         with translate_write_errors(self._directory):
             self._log.compact(min(index, self._snapshots.oldest_index))

@@ -1,17 +1,18 @@
-"""Converts the single-node engine's data directory into the Raft log of a one-node cluster.
+"""Converts the data of the pre-Raft single-node engine into the Raft log of a one-node cluster.
 
 Entries keep their indexes and get term 1. The hard state records that the node voted for itself in
 that term. All entries count as committed, because the old engine acknowledged every synced entry
 and applied its entire log at startup. The newest snapshot is carried over, with the node as the
-only voter. If there is no snapshot, an entry that adds the node as a voter is appended. That entry
-changes nothing on this node. The entry is for members that join later: they replay the log from an
-empty configuration, and learn of the first voter only from that entry.
+only voter. If there is no snapshot, an entry that adds the node as a voter is appended. This node
+does not need that entry, because the node is a voter in its own initial configuration. The entry is
+for members that join later: they replay the log from an empty configuration, and learn of the first
+voter only from that entry.
 
 The old files are unchanged until the new files are durable. The steps are:
 
 1. Write the snapshot and the log.
 2. Write the guard file that stops the old engine (see `blixard.consensus.storage.raft.layout`).
-3. Publish the identity.
+3. Write the identity file, which marks the directory as converted.
 4. Delete the old files.
 
 After a crash before step 3, the upgrade is repeated from the old files. After a crash following

@@ -101,15 +101,16 @@ class LogView:
                 f"the checkpoint is {checkpoint}, but replaying the preceding records gives "
                 f"{replayed}"
             )
-        # The checkpoint's hard state may be newer than the hard state replayed so far, because a
-        # full disk may have caused earlier unsynced records to be rolled back.
+        # The checkpoint's hard state may be newer than the hard state replayed so far, because
+        # checkpoints are written from memory. A full disk rolls back unsynced hard state records in
+        # the file, but not in memory.
         if problem := hard_state_regression(self.hard_state, checkpoint.hard_state):
             return problem
         self.hard_state = checkpoint.hard_state
         return ""
 
     def initialize(self, checkpoint: Checkpoint) -> None:
-        """Initialize the view from ``checkpoint``, which replaces all earlier records."""
+        """Initialize the view from ``checkpoint``, which stands in for all earlier records."""
         self._initialized = True
         self.hard_state = checkpoint.hard_state
         self.entries.reset(checkpoint.last_index, checkpoint.last_term)
