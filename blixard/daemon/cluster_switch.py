@@ -44,16 +44,17 @@ class ClusterSwitcher:
         self.leave_relays: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
         """Disconnects the node from its NAT relay servers during a join.
 
-        The join connects with the same peer ID (public key), and a relay delivers to only one
-        connection per peer ID.
+        The join opens its own relay connections with this node's peer ID (public key), and a relay
+        delivers to only one connection per peer ID.
         """
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Request admission to the cluster at `addresses`, and stage the new member's files."""
         from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-        # Take the cluster ID from the log, because the cluster state can still be empty. That is
-        # the case on a host that was admitted to a cluster but never received the state.
+        # Take the old cluster ID from the stored identity, because the cluster state can still be
+        # empty. That is the case on a host that was admitted to a cluster but never received the
+        # state.
         old_cluster_id, previous_reason = (
             self._node.identity.cluster_id,
             self._node.not_ready_reason,
@@ -118,8 +119,8 @@ class ClusterSwitcher:
     def commit(self) -> None:
         """Commit the staged change after the node has stopped.
 
-        A join is checked again here. It is refused if data or other nodes were added to the old
-        cluster after the join was staged.
+        A join discards the old cluster's state. The join is therefore refused if data or other
+        nodes were added to the old cluster after the join was staged.
 
         :raises BlixardError: if the change is not made.
         """

@@ -60,8 +60,9 @@ class HttpsContexts:
     async def reload(self) -> None:
         """Load the operator's certificate if it has changed.
 
-        A broken file is logged, and the previous certificate stays in use. The node also starts
-        with a broken file, because the node's VMs must not depend on a certificate for browsers.
+        A broken file is logged, and the previous certificate stays in use. A broken file does not
+        prevent startup either, because the node's VMs must not depend on a certificate for
+        browsers.
         """
         settings = self._settings
         try:

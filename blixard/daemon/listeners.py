@@ -33,7 +33,7 @@ _log = structlog.get_logger(__name__)
 class Listeners:
     """Opens and closes all listeners. `addresses` holds their bound addresses.
 
-    The Unix sockets open first because they need only the settings. HTTP is always enabled;
+    The Unix sockets open first because they need no certificate. HTTP is always enabled;
     `transport.mode` selects the other listeners.
     """
 

@@ -143,12 +143,12 @@ class Node:
         await self.registration.obtain_state(self.report_waiting)
 
     async def wait_for_membership(self) -> None:
-        """Wait until the members table has an entry.
+        """Wait until the members table in the cluster state lists at least one node.
 
         In a new cluster, other hosts can join only after the first node has added itself to the
         table.
 
-        The wait has a timeout, because a node with a full disk cannot write that entry but must
+        The wait has a timeout, because a node with a full disk cannot add itself but must
         still serve requests.
         """
         with suppress(TimeoutError):

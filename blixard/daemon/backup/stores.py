@@ -1,4 +1,4 @@
-"""Sets up the VM backup stores, their scrubs (periodic verification) and their gauges."""
+"""Sets up the VM backup stores, their scrubs (periodic verification) and their metrics."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.observability.metrics import Metrics
 def make_backup_stores(
     settings: Settings, cluster_id: Callable[[], str], on_failure: Callable[[BaseException], None]
 ) -> BackupStores:
-    """Create the stores without accessing them, so that a bad mount cannot block startup."""
+    """Build the store objects without any I/O, so that a hung mount cannot block startup."""
     return BackupStores(
         {name: Path(path) for name, path in settings.backup.stores.items()},
         indexes=Path(settings.node.data_dir) / "backup-indexes",

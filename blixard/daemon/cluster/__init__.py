@@ -1,1 +1,1 @@
-"""Starts consensus: bootstrap, registration, the cluster loops and recovery from lost quorum."""
+"""Starts consensus: bootstrap, node registration, leader loops and recovery from lost quorum."""

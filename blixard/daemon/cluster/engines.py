@@ -84,7 +84,7 @@ def make_engine(
 
 
 class EtcdClusterSwitch:
-    """Rejects joining and leaving, because an etcd node cannot change clusters while it runs.
+    """Rejects joining and leaving, because with etcd the settings determine the cluster.
 
     Implements `blixard.services.base.ports.ClusterSwitch`.
     """
@@ -113,8 +113,8 @@ def _optional_path(text: str) -> Path | None:
 def _bootstrap_etcd_identity(settings: Settings) -> Identity:
     """Return the identity for a new log.
 
-    :raises BlixardError: if this node has a cluster's certificates, which means that its earlier
-        log is missing.
+    :raises BlixardError: if this node has a cluster's certificates, which means that the node
+        already belongs to a cluster whose log is missing from etcd.
     """
     data_dir, etcd = Path(settings.node.data_dir), settings.consensus.etcd
     if (data_dir / "pki").exists():

@@ -47,8 +47,8 @@ MIB = 1024**2
 class PreparedRecovery:
     """The prepared state of the recovered cluster.
 
-    `dropped_members` lists the members that are dropped. `last_entry` is the entry from which the
-    log continues.
+    `dropped_members` names all members of the old cluster except this node. `last_entry` has the
+    index and term after which the new Raft log starts.
     """
 
     data_dir: Path
@@ -61,7 +61,7 @@ class PreparedRecovery:
     dropped_members: tuple[str, ...]
 
     def replace_log(self, now_ms: int) -> Path | None:
-        """Replace the log. Return the path where the old log is kept, or None if there was none.
+        """Replace the Raft log. Return where the old log is kept, or None if there was none.
 
         :raises BlixardError: on failure; the old log is then still in place.
         """
@@ -232,7 +232,7 @@ def _prepare(
         identity=Identity(
             cluster_id=state.cluster_id, node_id=identity.node_id, incarnation=incarnation
         ),
-        # Never reuse an index that is already in the audit log.
+        # The audit log identifies changes by Raft index, so never reuse an index that it contains.
         last_entry=SnapshotMeta(max(last_entry.index, audit_log.index), last_entry.term),
         state=force_new_cluster.with_single_member(state, settings.node.name, identity.node_id),
         dropped_members=tuple(
@@ -249,7 +249,7 @@ def _open_audit_log(settings: Settings) -> AuditTrail:
 
 
 def _replay_log(store: RaftStore, audit_log: AuditTrail) -> ClusterState:
-    """Replay the complete log and return the state. Missing audit records are added."""
+    """Replay the Raft log and return the state. Also adds any records that the audit log lacks."""
     machine = audited_state_machine(audit_log)
     if store.newest_snapshot is not None and (
         snapshot := b"".join(store.newest_snapshot.read_data())

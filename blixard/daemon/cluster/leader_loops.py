@@ -29,9 +29,9 @@ from blixard.services.base.node_context import PeerCaller
 
 
 class LeaderLoops:
-    """The loops for membership, liveness, clock skew, failover and operations on many VMs.
+    """The loops for membership, liveness, clock skew, failover and batch operations.
 
-    An example of such an operation is moving all VMs off a node.
+    A batch operation acts on many VMs, for example to move all VMs off a node.
 
     :param call_peer: calls another node.
     :param on_failure: called on an unexpected exception in a loop.
@@ -105,11 +105,11 @@ class LeaderLoops:
         )
 
     def start(self) -> None:
-        """Start the loops. The engine must have started."""
+        """Start the loops. The consensus engine must have started."""
         for loop in self._loops:
             loop.start()
 
     async def close(self) -> None:
-        """Stop each loop after its current step. The next leader continues the work."""
+        """Stop each loop after its current step. The next leader resumes unfinished operations."""
         for loop in self._loops:
             await loop.close()

@@ -49,7 +49,7 @@ class NodeRegistration:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def obtain_state(self, on_status: Callable[[str], None]) -> None:
-        """Wait for the cluster state, or initialize it.
+        """Wait for the cluster state, or initialize the state if the cluster is new.
 
         :param on_status: receives status messages.
         """
@@ -123,9 +123,9 @@ class NodeRegistration:
             await self._propose(c.PutNode(node=compatible))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:
-        """Store the node's record again, this time with the fields that older versions cannot read.
+        """Store the node's complete record once all members have been upgraded.
 
-        Waits until all members have been upgraded to a version that can read those fields.
+        Until then, `_put_record` omits the fields that members with an older version cannot read.
         """
         async for _ in self._consensus.watch():
             if record_for_level(record, self._state().level) == record:

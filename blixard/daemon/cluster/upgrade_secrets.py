@@ -1,7 +1,8 @@
 """Encrypts the cloud-init user-data that version 0.1.0 stored as plaintext.
 
-A snapshot of the cluster state is taken afterwards. Segments of the consensus log still contain the
-plaintext until later snapshots have replaced them.
+A snapshot of the cluster state is taken afterwards, but that does not erase the plaintext from
+disk. Old files of the consensus log still contain the plaintext until a later compaction deletes
+them.
 """
 
 from __future__ import annotations

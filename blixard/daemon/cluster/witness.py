@@ -1,6 +1,7 @@
 """Determines whether this daemon runs as a witness, and records a witness's version.
 
-A witness is a Raft voter that runs no VMs and holds no cluster keys.
+A witness is a Raft voter that runs no VMs and holds none of the cluster's keys (the CA key and the
+key that encrypts secrets).
 """
 
 from __future__ import annotations
@@ -31,8 +32,8 @@ def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool
     """Return whether to start without a hypervisor and without the cluster's keys. Blocking.
 
     The role is fixed when the host joins a cluster. Otherwise, an edit of ``node.witness`` could
-    turn a host with running VMs into a witness, and leave those VMs unmanaged. The setting takes
-    effect only while the host is alone in an empty cluster.
+    turn a host with running VMs into a witness, and leave those VMs unmanaged. The current value of
+    the setting applies only before a join, while the host is alone in its own empty cluster.
     """
     data_dir, name = Path(settings.node.data_dir), settings.node.name
     is_undecided = not has_joined and not join_blocker(state, name)
@@ -46,5 +47,5 @@ def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool
 
 
 def witness_description(name: str) -> NodeRecord:
-    """Return the description with which a witness reports its version and supported features."""
+    """Return the node record with which a witness reports its version and supported features."""
     return NodeRecord(name=name, version=__version__, level=FEATURE_LEVEL)

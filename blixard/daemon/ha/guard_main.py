@@ -1,11 +1,11 @@
 """Implements the blixard-guard command. See `blixard.guard`.
 
 An armed VM is a VM that may fail over automatically. A node may run armed VMs only while it holds a
-lease, which it renews with a quorum. The guard is the service that freezes the armed guests when
+lease, which it renews with a quorum. The guard is the service that freezes the armed VMs when
 that lease expires. The guard also feeds the host's watchdog.
 
-The guard does not read the settings file, because a mistake in that file would then keep the guard
-from restarting, and the watchdog would reset the host. blixardd passes the settings instead.
+The guard does not read the settings file, and gets its settings from blixardd instead. Otherwise a
+mistake in that file would keep the guard from restarting, and the watchdog would reset the host.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from blixard.guard.watchdog import WatchdogDevice
 _log = logging.getLogger(__name__)
 
 STOP_SECONDS = 10.0
-"""How long a stopping guard waits for blixardd to disarm the VMs, or for killed guests to exit."""
+"""How long a stopping guard waits for blixardd to disarm the VMs, or for killed VMs to exit."""
 
 _STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT}
 
@@ -88,7 +88,7 @@ def main() -> None:
 
 
 def _prepare_exit(guard: Guard) -> bool:
-    """Try to get all armed guests disarmed or stopped, and return whether that succeeded.
+    """Try to get all armed VMs disarmed or stopped, and return whether that succeeded.
 
     systemd sends the same signal for a stop and for a restart, so the guard must assume that it
     will not be restarted.
@@ -99,8 +99,8 @@ def _prepare_exit(guard: Guard) -> bool:
     limit = boottime() + STOP_SECONDS
     while True:
         guard.check()
-        # During a host shutdown the VMs stay armed, so kill the remaining guests. libvirt has
-        # already given them time to shut down cleanly.
+        # During a host shutdown blixardd does not disarm the VMs, so kill those that still run.
+        # libvirt has already given them time to shut down cleanly.
         if _is_idle(guard) or (is_shutdown and guard.kill_guests()):
             return True
         can_disarm = lease_holds(guard.instructions, boottime())

@@ -55,9 +55,10 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
 async def release_lease_early(loop: LeaseLoop) -> None:
     """Stop the loop as the first step of stopping the daemon, unless the host is shutting down.
 
-    Stopping the loop releases the lease, which needs a quorum. The release comes first so that a
-    quorum still exists even if all daemons are stopped together. A host that shuts down keeps its
-    lease until its guests have shut down and their last disk writes have been replicated.
+    Stopping the loop releases the lease, so that the daemon's absence causes no freeze and no
+    failover. The release needs a quorum, which is soon lost if all daemons are stopped together. A
+    host that shuts down keeps its lease until its VMs have shut down and their last disk writes
+    have been replicated.
     """
     if loop.has_armed_guests and not await asyncio.to_thread(host.is_shutting_down):
         await close_lease_loop(loop)

@@ -45,7 +45,8 @@ def listen(address: str) -> socket.socket:
 def advertised_host(address: str) -> str:
     """Return the host that other nodes should connect to, given a listener's bind address.
 
-    For a wildcard address the result is ''. Other nodes then use this node's cluster address.
+    For a wildcard address the result is ''. Other nodes then use this node's address in the members
+    table.
     """
     host, _ = parse_bind_address(address)
     return "" if is_unspecified(host) else host
@@ -56,7 +57,7 @@ async def resolve_host(advertised: str, member: MemberRecord) -> str:
 
     The daemon resolves the name, because its helper processes do not use DNS.
 
-    :param advertised: the member's result of `advertised_host`; '' means the member's own address.
+    :param advertised: the host that the member advertised, or '' to use `member.address`.
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """
     host = advertised or member.address.rpartition(":")[0].strip("[]")

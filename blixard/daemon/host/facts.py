@@ -52,9 +52,8 @@ def _ipv6_addresses() -> set[str]:
 def lan_address() -> str:
     """Return the address at which other hosts can most likely reach this host, or ''.
 
-    This function is the fallback for a host without a default route.
-
-    A physical NIC, or a bridge with a physical NIC, is preferred to internal networks.
+    Use this guess if `source_address_for` fails because there is no route. A physical NIC, or a
+    bridge with a physical NIC, is preferred to virtual interfaces.
     """
     candidates = []
     for index, name in socket.if_nameindex():
@@ -86,9 +85,9 @@ def _is_up(name: str) -> bool:
 def boot_id() -> str:
     """Return the boot ID as other programs on the host see it.
 
-    The systemd unit passes the ID in the environment variable BOOT_ID. The variable is preferred to
-    /proc, which can show a different ID. The unit's sandbox mounts a new /proc, and inside a
-    container that mount shows the outer machine's boot ID instead of the container's.
+    The systemd unit passes the ID in the environment variable BOOT_ID. /proc is only the fallback,
+    because the unit's sandbox mounts a new /proc. If this host is a container, that new mount shows
+    the outer machine's boot ID instead of the container's.
     """
     try:
         return str(UUID(os.environ["BOOT_ID"]))

@@ -24,12 +24,12 @@ _DEFAULT_ROUTE_PROBE = "192.0.2.1"
 async def announce(identity: NodeIdentity, listener: str) -> None:
     """Announce the listener until cancelled, then withdraw the announcement.
 
-    The announcement is sent on one network only, so that it does not reach the VM networks. The
-    announcement contains only the host's address on that network, because clients there cannot use
-    the host's other addresses.
+    The announcement is sent only on the network of `_announced_address`, so that it does not reach
+    the VM networks. The announcement contains only the host's address on that network, because
+    clients there cannot use the host's other addresses.
 
     :param listener: the listener's address, as ``HOST:PORT``.
-    :raises Exception: on any failure; `log_failure` logs the error.
+    :raises Exception: on any failure. The caller passes the error to `log_failure`.
     """
     name, port = parse_bind_address(listener)
     address = await in_thread(lambda: _announced_address(name))

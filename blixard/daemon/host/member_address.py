@@ -25,7 +25,7 @@ def member_address(settings: Cluster, peer_host: str = _DEFAULT_ROUTE_PROBE) -> 
     A configured address takes precedence. Without one, ``HOST`` is the source address that this
     host uses to reach `peer_host`.
 
-    :param peer_host: a member's name or address.
+    :param peer_host: another node's host name or IP address.
     """
     if settings.advertise_address:
         return settings.advertise_address
@@ -45,10 +45,10 @@ async def watch_address_changes(
 ) -> AsyncIterator[str]:
     """Yield each new address of this host. Yields nothing if a static address is configured.
 
-    Losing the route to the other members does not count as a change.
+    Losing the route to the other nodes does not count as a change.
 
     :param address: the current address.
-    :param peer_host: returns a member's name or address, if there is another member.
+    :param peer_host: returns another node's host name or IP address, or None if there is none.
     """
     bound, port = parse_bind_address(settings.bind_address)
     if settings.advertise_address or not is_unspecified(bound):

@@ -67,7 +67,8 @@ async def _host_facts(backend: Backend) -> HostFacts:
 def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
     """Return the record without the fields that older nodes cannot read.
 
-    :param level: the cluster's feature level, which is the set of features that all nodes support.
+    :param level: the cluster's feature level, a version number for the features that all nodes
+        support.
     """
     if level < PLATFORM_LEVEL:
         record = replace(record, offer=msgspec.UNSET)

@@ -36,7 +36,7 @@ def notify(*lines: str, descriptors: Sequence[int] = ()) -> None:
 
 
 class SystemdDescriptorStore:
-    """Keeps one descriptor in systemd's file descriptor store, which survives a restart."""
+    """Keeps one file descriptor open across service restarts, in systemd's descriptor store."""
 
     def __init__(self, name: str) -> None:
         self._name = name

@@ -23,7 +23,8 @@ GIB = 1024**3
 def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
     """Create the store without opening it.
 
-    :param level: returns the cluster's feature level, the set of features that all nodes support.
+    :param level: returns the cluster's feature level, a version number for the features that all
+        nodes support.
     """
     return ImageStore(
         Path(settings.p2p.image_cache_dir),

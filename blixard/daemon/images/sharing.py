@@ -68,7 +68,7 @@ class ImageSharing:
     `transfers` fetches images. `serve_request` serves the requests of other nodes, and implements
     `blixard.transport.peer_streams.StreamHandler`.
 
-    :param streams: returns the transports to a member ID, in order of preference.
+    :param streams: given a member ID, returns the transports for peer streams, best first.
     :param state: returns the latest applied state.
     :param on_failure: called on an unexpected exception.
     """

@@ -5,10 +5,11 @@ that needs an image sends an `_ImageRequest` on a peer stream, which is a stream
 connection between the daemons.
 
 The request can ask for a data channel, which is a direct TLS connection between the two movers. The
-reply is then a `_ChannelOffer`. If TCP connections can be opened only from the serving node, the
-request contains the offer instead. The serving node then connects to the requesting node (a reverse
-data channel). If the request does not ask for a data channel, the peer stream itself carries the
-image, and each daemon forwards the bytes to and from its mover.
+node that has the image (the serving node) replies with a `_ChannelOffer`, which says where to
+connect. If only the serving node can open TCP connections, the request contains the offer instead.
+The serving node then connects to the requesting node (a reverse data channel). If the request does
+not ask for a data channel, the peer stream itself carries the image, and each daemon forwards the
+bytes to and from its mover.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ ImageStreams = Callable[[int], Sequence[tuple[Carrier, PeerStreams]]]
 class _ChannelOffer(msgspec.Struct, frozen=True, array_like=True):
     """An offer of a data channel.
 
-    An empty `host` stands for the member's own address. `port` is 0 if the node does not listen for
-    data channels.
+    An empty `host` stands for the offering node's address in the members table. `port` is 0 if that
+    node does not listen for data channels.
     """
 
     host: Annotated[str, msgspec.Meta(max_length=253)]
@@ -60,7 +61,8 @@ class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
 
     `carrier` is `Carrier.LANE` to ask for a data channel. Otherwise it names the transport of the
     peer stream that will carry the image. With `reverse`, the serving node opens the data channel,
-    identifies the channel by `subject`, and then replies with an empty frame.
+    and then replies with an empty frame. The serving node sends `subject` on the channel, so that
+    the requesting node can match the channel to this request.
     """
 
     sha256: str
@@ -78,10 +80,10 @@ _offer_decoder = msgspec.msgpack.Decoder(_ChannelOffer)
 class PeerImageTransport:
     """Implements `blixard.images.mover.ports.ImageTransport`.
 
-    :param streams: returns the transports to a member ID, in order of preference.
+    :param streams: given a member ID, returns the transports for peer streams, best first.
     :param member: looks up a member by name; returns None if unknown.
     :param node: this node's name.
-    :param host: the data channel host if it differs from this member's address, else ''.
+    :param host: the address at which this node accepts data channels, or '' for its member address.
     """
 
     def __init__(
@@ -103,8 +105,8 @@ class PeerImageTransport:
         """Ask a peer for a data channel for an image; return None if none is possible."""
         member, local = self._require_member(peer), self._member(self._node)
         if local is not None and not has_tcp_path(local, member):
-            # If the member's record has no `paths`, the member may run an older Blixard version
-            # that does not support reverse data channels.
+            # If the member's record has no `paths` (its report of which nodes it can reach), the
+            # member may run an older Blixard version that does not support reverse data channels.
             if member.paths is not UNSET and has_tcp_path(member, local):
                 return ReverseChannel(peer=peer_identity(self._cluster_id, member))
             return None
@@ -185,7 +187,7 @@ class ImageRequestHandler:
     """The serving side: implements `blixard.transport.peer_streams.StreamHandler` for images.
 
     :param supervisor: manages this node's transfer process.
-    :param host: the data channel host if it differs from this member's address, else ''.
+    :param host: the address at which this node accepts data channels, or '' for its member address.
     :param member: looks up a member by ID.
     """
 

@@ -1,8 +1,8 @@
 """Persists a join attempt until it has finished.
 
-The key, the request and the request ID are written to disk before use. After a crash the same
-request is repeated and gets the same reply, so a repeated join does not consume a second member ID
-or a second use of the enrolment token.
+The host's new private keys, its join request and the request ID are written to disk before use.
+After a crash the same request is repeated and gets the same reply, so a repeated join does not
+consume a second member ID or a second use of the enrolment token.
 """
 
 from __future__ import annotations

@@ -34,7 +34,8 @@ async def ensure_peer_listener(bind_address: str) -> AsyncIterator[str]:
     """Make sure that a TLS listener responds on this host's port for node-to-node traffic.
 
     Yields the SHA-256 (hex) of the listener's certificate, or '' if the configured port is 0. If a
-    running blixardd already listens on the port, that listener is used.
+    running blixardd already listens on the port, that listener is used. Otherwise a temporary
+    listener with a self-signed certificate is started.
     """
     host, port = parse_bind_address(bind_address)
     if not port:

@@ -50,8 +50,8 @@ _NO_RELAY = (
     f"the token names a relay, but this host contacts no relay unless {_HOME_RELAY} is set: set "
     "it, or give the address of a member that this host can connect to"
 )
-# After one of these errors, a retry of the same join request may still succeed. Any other error is
-# final.
+# After one of these errors, the join request stays on disk, because a retry may still succeed. Any
+# other error is final.
 _INCONCLUSIVE_CODES = (
     Code.UNAVAILABLE,
     Code.DEADLINE_EXCEEDED,
@@ -145,9 +145,9 @@ class Joiner:
         if self._relays is None or not presented.relays:
             yield await opening
             return
-        # The address may be a private address at another site. From this host, such an address is
-        # unreachable or belongs to a different host. Report every failure as UNAVAILABLE, so that
-        # the caller goes on to try the relay.
+        # The member's address may be private to another site. On this host's network, such an
+        # address is unreachable or belongs to an unrelated machine. Report every failure as
+        # UNAVAILABLE, so that the caller goes on to try the relay.
         try:
             transport = await asyncio.wait_for(opening, _DIRECT_SECONDS)
         except TimeoutError as error:
@@ -229,8 +229,9 @@ class Joiner:
         if error.code is Code.INVALID_ARGUMENT:
             # A member with an older version rejects the fields that it does not know, so retry
             # without them. The field `shows` (the fingerprint of this host's certificate) was added
-            # in version 0.6.0, and `relays` at feature level 15. A request with `relays` always
-            # contains `witness` too, so the error may name either field.
+            # in version 0.6.0, and `relays` at cluster feature level 15. A request with `relays`
+            # always contains the `witness` field too, so an old member may reject `witness` before
+            # `relays`.
             if error.field in ("relays", "witness") and request.relays:
                 return replace(request, relays=())
             return replace(request, shows="") if error.field == "shows" and request.shows else None

@@ -108,7 +108,8 @@ class JoinRelays:
 def _self_signed_credentials(ca_pem: bytes) -> NodeCredentials:
     """Return self-signed credentials that trust the cluster's CA.
 
-    The QUIC listener requires a client certificate, and the CA has not certified this host yet.
+    The member's QUIC listener requires a client certificate, and the CA has not certified this host
+    yet.
     """
     key = new_key()
     certificate = new_ca(key, cluster_id="joining", now=datetime.now(UTC))

@@ -1,9 +1,9 @@
 """Switches the data directory from one cluster to another atomically.
 
-The new member's files are written to ``joining/member``. Renaming that directory to ``entering`` is
-the commit point. After the rename, `complete` moves the files into place one by one. The daemon
-calls `complete` at every start, so an interrupted switch resumes. The old cluster's files are
-deleted, except for its audit log, which is moved to ``left/CLUSTER``.
+This node's files for the new cluster are first written (staged) to ``joining/member``. Renaming
+that directory to ``entering`` is the commit point. After the rename, `complete` moves the files
+into place one by one. The daemon calls `complete` at every start, so an interrupted switch resumes.
+The old cluster's files are deleted, except for its audit log, which is moved to ``left/CLUSTER``.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def stage(
     old_cluster_id: str,
     on_etcd: bool = False,
 ) -> NodeIdentity:
-    """Write the new member's files next to the current files. Blocking.
+    """Write the files for the new cluster next to the current files. Blocking.
 
     :param old_cluster_id: the ID of the cluster that the host leaves, or ''.
     :param on_etcd: whether the log is in etcd instead of on this host.
@@ -102,7 +102,7 @@ def stage_single_node(data_dir: Path, *, old_cluster_id: str) -> None:
 
 
 def commit(data_dir: Path) -> None:
-    """Commit the staged switch. The old node must have stopped completely. Blocking.
+    """Commit the staged switch. Nothing may still use the old cluster's files. Blocking.
 
     :raises OSError: if the commit fails.
     """
@@ -111,7 +111,7 @@ def commit(data_dir: Path) -> None:
 
 
 def complete(data_dir: Path) -> bool:
-    """Move the new member's files into place if a switch was committed. Blocking.
+    """Move the staged files into place if a switch was committed. Blocking.
 
     :returns: whether there was anything to do.
     :raises OSError: on failure; the call can be repeated.
@@ -175,8 +175,8 @@ def _pki_files(
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
     is_valid = matches_key(certificate, key) and is_signed_by(certificate, ca)
-    # Accept a certificate without a peer ID (the node's Ed25519 public key), because a voter that
-    # runs a version before 0.4.0 does not include that ID. The node then renews the certificate at
+    # Accept a certificate without a peer ID (the node's Ed25519 public key), because the issuing
+    # node omits that ID if it runs a version before 0.4.0. This node then renews the certificate at
     # startup.
     accepted_peer_ids = (
         "",

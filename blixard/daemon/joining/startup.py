@@ -69,8 +69,9 @@ async def _join(settings: Settings, token: str, on_status: Callable[[str], None]
 def _should_join(settings: Settings) -> bool:
     """Return whether to join a cluster on the first start.
 
-    The host joins if ``cluster.join`` is set, or if both the settings and the enrolment token name
-    a relay (a server that forwards packets between nodes behind NAT).
+    The host joins if ``cluster.join`` is set. Without that setting, the host can join through a
+    relay (a server that forwards packets between nodes behind NAT), provided that the settings and
+    the enrolment token each name a relay.
     """
     cluster = settings.cluster
     if cluster.join or not (cluster.join_token_file and settings.transport.iroh.relays):

@@ -23,7 +23,8 @@ class NativeHost:
     libvirt has one certificate directory for the whole host. An attempt therefore holds `lock`
     from writing its certificates until its QEMU has loaded them.
 
-    :param records: the directory in which attempts record their connections.
+    :param records: the directory in which attempts record QEMU's ports, so that a restarted daemon
+        can abort leftover connections.
     """
 
     def __init__(

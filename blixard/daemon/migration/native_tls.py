@@ -1,7 +1,7 @@
 """Sets up live migrations in which the two QEMU processes connect directly, with QEMU's own TLS.
 
-Each attempt has its own certificate authority, so QEMU on the target accepts only the source of
-that attempt. See docs/development/decisions/095-native-tls-migration.md.
+Each migration attempt has its own certificate authority, so QEMU on the target accepts only the
+source of that attempt. See docs/development/decisions/095-native-tls-migration.md.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.security import certificates, migration_certificates
 
 ADMIT_WAIT_SECONDS = 3.0
-"""How long the target waits to lock its certificate directory.
+"""How long the target waits for the lock on libvirt's host-wide certificate directory.
 
-This time is shorter than the timeout of the source's call.
+The source is waiting for the reply to `admit`, so this time is shorter than the source's timeout.
 """
 
 

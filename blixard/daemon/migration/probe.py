@@ -82,8 +82,8 @@ async def find_problem(address: str, port: int, contexts: TlsContexts, target: P
     except OSError as error:
         cause = str(error)
     else:
-        # The target must see the address to which the source connected, because libvirt makes the
-        # target's QEMU listen on exactly that address.
+        # libvirt makes the target's QEMU listen on the address to which the source connects, so
+        # that address must be local to the target. With NAT, the reply has a different address.
         if reply == _reply(address, port):
             return ""
         return f"reaches {target.name} only through address translation (NAT)"

@@ -2,8 +2,8 @@
 
 QEMU does not notice a dead peer for many minutes. During the switchover, QEMU does not even respond
 to a request to abort the migration, because QEMU holds its global lock while it sends. The only way
-to unblock QEMU is to reset its connections from outside the process. libvirt then resumes the
-guest.
+to unblock QEMU is to reset its connections from outside the process. libvirt then resumes the guest
+on the source.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class QemuConnections(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def abort_recorded(directory: Path) -> None:
-    """Abort the recorded connections of a daemon that was killed.
+    """Abort the QEMU connections that the previous daemon recorded before it was killed.
 
     That daemon monitored the other node with heartbeats. If the connections stayed open, nothing
     would detect a dead peer on them.

@@ -25,7 +25,8 @@ def listen(sockets: MigrationSockets) -> list[socket.socket]:
     """Listen on the sockets, in the order of `blixard.dataplane.tunnel.subjects.STREAMS`.
 
     Only root has permission on the socket files. The directory must nevertheless be traversable by
-    QEMU's user, because QEMU makes the connect call itself, on a socket that it receives from root.
+    QEMU's user, because QEMU receives an unconnected socket from root and makes the connect call
+    itself.
 
     :raises OSError: if a socket cannot be created.
     """

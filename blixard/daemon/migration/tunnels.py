@@ -1,7 +1,8 @@
-"""Sets up this node's migration tunnels: the peer's identity and each stream's endpoint.
+"""Sets up the tunnels through which this node migrates VMs to and from other nodes.
 
-A tunnel carries the streams of one migration between local Unix sockets and another node. A helper
-process runs the tunnels over data channels (TLS connections between nodes).
+A tunnel carries the streams of one migration (control, disks, memory and files) between local Unix
+sockets and another node. A helper process runs the tunnels over data channels (TLS connections
+between nodes).
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class MigrationTunnels:
     async def admit_with_connector(
         self, peer: str, operation: str, connect_stream: StreamConnector
     ) -> TunnelOffer:
-        """Like `admit`, but `connect_stream` connects each stream to its endpoint."""
+        """Like `admit`, but `connect_stream` opens the local socket for each stream."""
         port, ticket = await self.manager.admit(self.identity_of(peer), operation, connect_stream)
         return TunnelOffer(
             node=self._identity.name,

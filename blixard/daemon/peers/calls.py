@@ -130,7 +130,7 @@ class PeerCalls:
     def image_streams_to(self, member: int) -> tuple[tuple[Carrier, PeerStreams], ...]:
         """Return the transports that can carry an image to one member, in order of preference.
 
-        If either node has a relay, the QUIC transport is the one that can send through relays.
+        If this node or the member has a relay, `RelayTransport` replaces the plain QUIC transport.
         """
         if not self._relay.is_relayed(member):
             return self.image_streams()
@@ -162,7 +162,7 @@ class PeerCalls:
             self._quic.forget(member)
 
     async def close(self) -> None:
-        """End all calls except those over gRPC, whose transport the caller closes."""
+        """End all calls except those over gRPC. The gRPC transport is closed by its owner."""
         await self.peers.close()
         if self._quic is not None:
             await self._quic.close()

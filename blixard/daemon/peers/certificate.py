@@ -18,8 +18,9 @@ from blixard.security.peer_id import ensure_peer_key
 from blixard.security.pki import NodeCredentials
 
 RenewCall = Callable[[RenewCertificateRequest], Awaitable[RenewCertificateReply]]
-"""Calls ClusterService/RenewCertificate on a voter's peer listener. The caller authenticates with
-its current, still valid certificate.
+"""Calls ClusterService/RenewCertificate on a voter.
+
+This node authenticates with its current certificate, which must still be valid.
 """
 
 

@@ -27,7 +27,7 @@ day are enough.
 CLOCK_STEP_SECONDS = 60.0
 """A wall clock jump larger than this means that the clock was set."""
 VOTER_CHECK_SECONDS = 5.0
-"""Maximum delay before a new voter requests the CA key."""
+"""Maximum delay before a node that has become a Raft voter requests the cluster's CA key."""
 
 CertificateRequester = Callable[[], Awaitable[NodeCredentials]]
 
@@ -48,12 +48,11 @@ class CertificateRenewer:
 
     :param load_credentials: loads the credentials from disk. It blocks, so it runs in a thread.
     :param on_renewed: installs a new certificate for new connections.
-    :param request_from_voter: requests a certificate from another member if this node cannot issue
-        it.
+    :param request_from_voter: requests a certificate from a voter. Used if this node lacks the CA
+        key and so cannot issue its own certificate.
     :param is_voter: whether this node is a voter, which must have the CA key.
-    :param now_ms: returns Unix time in milliseconds. A jump of this clock triggers a check. The
-        reason is that a certificate may have been issued while the clock was ahead. After the clock
-        is set back, that certificate is not valid yet.
+    :param now_ms: returns Unix time in milliseconds. A jump of this clock triggers a check, because
+        setting the clock back can put the start of the certificate's validity in the future.
     """
 
     def __init__(

@@ -104,7 +104,7 @@ class DeferredNetwork:
 
 
 class PeerConnections:
-    """Accepts and locates peers. Implements `blixard.daemon.peers.ports.PeerPorts`.
+    """Connects this node to its peers. Implements `blixard.daemon.peers.ports.PeerPorts`.
 
     The `on_removal` callbacks receive the ID of each removed member. The `on_address_change`
     callbacks receive this node's new `address` when it changes. The `on_paths_change` callbacks are
@@ -178,8 +178,8 @@ class PeerConnections:
         self.tunnels: Tunnels = self._tunnels
         self._native_tls = NativeTlsMigrations(settings, self._tunnels, on_failure=node.on_failure)
         self.native_tls: NativeTls | None = self._native_tls
-        # Disk replication always uses the gRPC streams. Raft uses gRPC or QUIC, depending on the
-        # transport settings, so `streams` is replaced afterwards.
+        # VM disk replication always uses gRPC, so give it `grpc_network.streams` first. Then
+        # replace that attribute with Raft's streams, which use gRPC or QUIC as configured.
         replication = TunnelReplicationTransport(
             self._identity.name, self.grpc_network.streams, self._tunnels, lambda: node.state
         )
@@ -289,7 +289,7 @@ class PeerConnections:
         self.grpc_network.record_address(member, address)
 
     def changed_addresses(self) -> Mapping[int, str]:
-        """Return the peer addresses that differ from the members table, by member ID."""
+        """Return, by member ID, the peers' new addresses that are not yet in the members table."""
         return self.grpc_network.addresses.unregistered_addresses()
 
     def own_paths(self) -> MemberPaths:
@@ -390,8 +390,8 @@ class PeerConnections:
 
         Each contact tells the others this node's current address. In Raft, a learner only replies
         to the leader. Without this contact, a leader that has an outdated address for the learner
-        would never reach the learner. A voter would contact the others anyway when it starts an
-        election, but only after a delay.
+        would never reach the learner. A voter without a leader would reveal its address by starting
+        an election, but only after a delay.
         """
         local_id = self._identity.number
         with suppress(BlixardError):  # the log is closed: this node is stopping

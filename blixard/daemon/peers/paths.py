@@ -1,7 +1,7 @@
 """Runs QUIC over direct or relayed paths, for pairs of nodes in which either node has a relay.
 
-`blixard.daemon.peers.relay` selects the members, and `blixard.transport.paths` selects the path to
-each member.
+`blixard.daemon.peers.relay` decides which members are reached this way, and
+`blixard.transport.paths` chooses between the direct and the relayed path to each member.
 
 A relay is a server that forwards packets between nodes behind NAT. A peer ID is the Ed25519 public
 key that identifies a node.
