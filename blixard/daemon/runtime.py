@@ -239,7 +239,7 @@ class NodeRuntime:
         )
 
     async def open(self) -> None:
-        """Start sampling usage, open the image store, and remove what a crash has left there."""
+        """Start sampling usage, open the image store, and remove image files without a record."""
         self._cleanup.push_async_callback(self.node_ctx.usage.close)
         self.node_ctx.usage.start()
         await self.node_ctx.images.open()
@@ -253,9 +253,9 @@ class NodeRuntime:
     def start_lease_loop(self) -> LeaseLoop:
         """Start the loop that renews this node's lease for high availability.
 
-        The node may run highly available VMs only while it holds the lease. Loops stop in the
-        reverse order of their start, and this loop must stop last, so call this method before
-        starting the other loops.
+        The node may run highly available VMs only while it holds the lease. This loop must
+        therefore stop last. Call this method before `start_local_loops`, because loops stop in the
+        reverse order of their start.
         """
         self._fencing = loop = make_lease_loop(self.node, self.peers)
         self._cleanup.push_async_callback(close_lease_loop, loop)

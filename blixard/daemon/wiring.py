@@ -200,8 +200,9 @@ class Daemon:
         work = remove_leftovers_periodically(runtime.node_ctx)
         task = spawn(work, name="leftovers of restores", on_failure=on_failure)
         self._stop_first.callback(task.cancel)
-        # With etcd, a change of this node's role needs no restart, because all roles read the log
-        # from etcd.
+        # `watch_role` restarts the daemon when this node's role changes to or from agent (a node
+        # that is neither a Raft voter nor a learner). With etcd no restart is needed, because nodes
+        # of every role read the log from etcd.
         if self.settings.consensus.engine != "etcd":
             task = spawn(self.cluster_switch.watch_role(), name="role", on_failure=on_failure)
             self._stop_first.callback(task.cancel)
@@ -229,7 +230,7 @@ class Daemon:
         return tuple(dict.fromkeys((*host.host_names(), *configured)))
 
     async def _request_certificate(self, peers: PeerConnections) -> NodeCredentials:
-        """Request a certificate from a voter, because this node cannot issue it."""
+        """Request a certificate from a voter. Used if this node does not have the CA's key."""
         return await renew_via_voter(
             self._data_dir / "pki",
             identity=self._node.identity,

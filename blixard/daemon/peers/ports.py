@@ -35,5 +35,5 @@ class PeerPorts(PeerConnections, Protocol):
         ...
 
     def changed_addresses(self) -> Mapping[int, str]:
-        """Return the addresses that differ from the members table, by member ID."""
+        """Return the members' new addresses that are not yet in the members table, by member ID."""
         ...

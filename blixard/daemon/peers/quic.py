@@ -70,7 +70,8 @@ class QuicListener:
     ) -> None:
         """Serve members and joining hosts on the virtual socket that can use relays.
 
-        All ALPN protocols are served, because these members may have no other transport.
+        Unlike `open`, this method serves all ALPN protocols regardless of the settings, because
+        QUIC may be the only transport of a member that connects through a relay.
         """
 
         def accept(connection: Connection) -> Callable[[Stream], Reader]:

@@ -46,7 +46,8 @@ class RelayTransport:
     stopping leader still needs the port to transfer leadership. `tcp_unreachable` holds the IDs of
     the members that answer only over QUIC. `started` is set once the path layer runs.
 
-    :param initial_members: the members that a newly joined node contacts until it has the state.
+    :param initial_members: the members that a newly joined node contacts until it has received the
+        cluster state.
     :param address: this node's advertised ``HOST:PORT``.
     :param address_of: returns a member's ``HOST:PORT``.
     """
@@ -113,9 +114,10 @@ class RelayTransport:
         return MemberPaths(self.peer_id, self._own_relays, tuple(unreachable))
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
-        """Return an endpoint whose calls carry the identity of the caller of `call`.
+        """Return an endpoint for sending requests to the member `to`.
 
-        If `call` is None, the calls carry this node's identity.
+        :param call: the incoming call on whose behalf the requests are sent. The requests carry
+            that caller's identity, or this node's identity if `call` is None.
         """
         return self._require_layer().quic.endpoint(to, call)
 
@@ -160,7 +162,10 @@ class RelayTransport:
 
     @asynccontextmanager
     async def disconnected(self) -> AsyncIterator[None]:
-        """Disconnect from the relays during a join, because the join connects with the same key."""
+        """Disconnect from the relays while this node joins a cluster.
+
+        The join opens its own relay connections, which identify the node by the same key.
+        """
         if self._layer is None:
             yield
             return

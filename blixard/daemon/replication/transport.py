@@ -1,4 +1,4 @@
-"""Connects a VM's node to a node that stores a replica of the VM's disks.
+"""Connects a VM's node to a replica node, which stores a replica of the VM's disks.
 
 The VM's node sends a request on a peer stream, which is a stream on the connection between the two
 daemons. The replica node replies with an offer for a tunnel, a separate TLS connection that carries

@@ -16,8 +16,8 @@ from blixard.security.audit.trail import AuditTrail
 FLUSH_INTERVAL_SECONDS = 0.2
 """Minimum time between flushes.
 
-A crash between flushes loses no record of a change. The missing records are written again when the
-consensus log is replayed.
+Records of state changes survive a crash between flushes: replaying the consensus log at the next
+start recreates the records that were not flushed.
 """
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
@@ -33,7 +33,7 @@ _log = structlog.get_logger(__name__)
 
 
 class AuditWriter:
-    """Flushes the audit log. Start it once, after the log is open; `close` flushes the rest."""
+    """Flushes the audit log. Call `start` once, after the log is open."""
 
     def __init__(
         self, audit_log: AuditTrail, *, on_failure: Callable[[BaseException], None]

@@ -43,7 +43,7 @@ def audited_state_machine(audit_log: AuditTrail) -> StateMachine:
     def on_restored(index: int) -> None:
         """Record a gap if a restored snapshot is ahead of the audit log.
 
-        That happens if the audit log was started later than the cluster, or was moved away.
+        That happens if the audit log is newer than the cluster, or if its files were moved away.
         """
         if index > audit_log.index:
             gap = audit.gap_event(machine.state, audit_log.index + 1, index)

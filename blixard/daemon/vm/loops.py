@@ -47,7 +47,7 @@ from blixard.services.base.ports import GuestPorts
 
 
 class VmLoops:
-    """The node's VM and volume loops. After `start`, the VM loops wait for quorum.
+    """The node's VM and volume loops. After `start`, VMs are reconciled once there is quorum.
 
     :param backend: an open backend.
     """
@@ -215,10 +215,10 @@ class VmLoops:
     async def close(self) -> None:
         """Stop each loop after its current step, even if stopping another loop fails.
 
-        Guests keep running, except for guests with replicated disks and streaming guests. A
-        streaming guest reads its base image from the daemon over NBD. If the host is shutting down,
-        both kinds of guest are shut down. If only the daemon stops, replicated guests keep running,
-        and a streaming guest pauses at its next read from the image.
+        If only the daemon stops, no guest is shut down. However, a streaming guest, which reads its
+        base image from the daemon over NBD, pauses at its next read from the image. If the host is
+        shutting down, this method shuts down the streaming guests and the guests with replicated
+        disks.
         """
         async with AsyncExitStack() as stack:
             vm_loops = (
@@ -244,8 +244,8 @@ class VmLoops:
                 stack.push_async_callback(loop.close)
             has_guests = bool(self._replication_source.guests_to_shut_down())
             if has_guests and await asyncio.to_thread(host.is_shutting_down):
-                # Stop the VM loop first. Otherwise it would report the guests as shut down, and
-                # they would stay off after the host's reboot.
+                # Stop the reconcile loop first. Otherwise it would report the guests as shut down,
+                # and they would stay off after the host's reboot.
                 await self._vms.close()
                 await self._replication_source.shut_guests_down()
 
