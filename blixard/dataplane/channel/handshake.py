@@ -37,8 +37,8 @@ def dial(
 ) -> SocketLink:
     """Open a data channel to the peer that issued the ticket. Blocking.
 
-    :raises PeerUnreachableError: if the peer is unreachable; the caller may try another kind of
-        connection.
+    :raises PeerUnreachableError: if the peer is unreachable; the caller may fall back to sending
+        the data over the daemons' RPC connection.
     :raises LinkBrokenError: if the peer refuses the ticket.
     """
     try:

@@ -55,7 +55,8 @@ class TlsContexts:
     def __init__(self, credentials: Credentials, alpn: str = IMAGE_ALPN) -> None:
         self.server = _context(ssl.PROTOCOL_TLS_SERVER, credentials, alpn)
         self.server.verify_mode = ssl.CERT_REQUIRED
-        # Each data channel needs its own one-time ticket, so TLS sessions are never resumed.
+        # Send no TLS session tickets. Sessions are never resumed, because each data channel is
+        # authorized separately, with a one-time credential.
         self.server.num_tickets = 0
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, credentials, alpn)
 

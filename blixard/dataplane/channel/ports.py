@@ -30,7 +30,8 @@ class Link(Protocol):
     """An authenticated connection to one peer that carries frames for one image or tunnel.
 
     All calls block. One thread may send while another receives. Any thread may call `close`, which
-    interrupts both. Frames arrive complete and in order, or `LinkBrokenError` is raised.
+    interrupts a blocked `send` or `receive`. Frames arrive complete and in order, or
+    `LinkBrokenError` is raised.
     """
 
     peer: str

@@ -112,7 +112,7 @@ class Supervisor(Generic[MessageT]):
         return reply
 
     async def notify(self, message: Message) -> None:
-        """Send an update to the running sidecar, if any.
+        """Send an update, such as a renewed certificate, to the running sidecar, if any.
 
         A sidecar that starts later needs no update, because it starts with the current values.
         """

@@ -38,7 +38,7 @@ _FIREWALL_HINT = (
 _log = structlog.get_logger(__name__)
 
 StreamConnector = Callable[[str], Awaitable[socket.socket]]
-"""Given a name from `subjects.STREAMS`, connects to that stream's local destination.
+"""Given a name from `subjects.STREAMS`, connects to the local socket that receives that stream.
 
 Raises BlixardError on failure.
 """
@@ -68,8 +68,8 @@ class TunnelEnd:
 
     Implements `blixard.hypervisor.contract.tunnels.Tunnel`.
 
-    On the target, `connect_stream` connects to the destination of a stream. `on_end` is called when
-    the tunnel ends, before any caller of `wait_ended` resumes.
+    `connect_stream` is set only on the target, the node that accepts the tunnel. `on_end` is called
+    when the tunnel ends, before any caller of `wait_ended` resumes.
     """
 
     def __init__(self, process: TunnelProcess, number: int, peer: str, operation: str) -> None:
@@ -170,8 +170,8 @@ class TunnelManager:
 
         :param host: the IP address to connect to.
         :param listen_sockets: one listening socket for each of `subjects.STREAMS`, in that order,
-            or a single connected socket. The process gets duplicates; the caller closes its own
-            sockets.
+            or a single connected socket if only that connection is to be forwarded. The tunnel
+            process gets duplicates of the descriptors; the caller closes its own sockets.
         :param on_end: see `TunnelEnd`. If `open` raises, `on_end` may or may not have been called.
         :raises BlixardError: UNAVAILABLE if the peer is unreachable or refuses the tunnel, or if
             the tunnel process cannot be started or has exited.

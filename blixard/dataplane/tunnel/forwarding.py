@@ -88,7 +88,7 @@ def _receive(local: socket.socket, link: Link, counter: ByteCounter) -> bool:
             try:
                 local.sendall(frame[1])
             except OSError:
-                return True  # the local program stopped reading; its output is still forwarded
+                return True  # the local program stopped reading, but `_send` must continue
     except LinkBrokenError:
         pass
     return False

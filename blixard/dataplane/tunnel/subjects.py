@@ -16,10 +16,10 @@ REPLICATION_PREFIX = "copy of "
 
 
 def tunnel_subject(operation: str) -> str:
-    """Return the subject of the heartbeat channel of an operation's tunnel."""
+    """Return the subject of a tunnel's first channel, which carries the heartbeat."""
     return hashlib.sha256(operation.encode()).hexdigest()
 
 
 def stream_subject(ticket: bytes, stream: str) -> str:
-    """Return the subject of one stream of the tunnel that was opened with `ticket`."""
+    """Return the subject for one of `STREAMS` in the tunnel that was opened with `ticket`."""
     return hashlib.sha256(ticket + stream.encode()).hexdigest()

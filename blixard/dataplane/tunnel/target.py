@@ -24,7 +24,8 @@ StreamConnector = Callable[[str], socket.socket]
 class TunnelTarget:
     """Serves the data channels of one tunnel.
 
-    The tunnel ends if the source does not open it before the ticket expires.
+    The source node opens the tunnel by presenting `ticket`. If the ticket expires unused, the
+    tunnel ends.
     """
 
     def __init__(
@@ -56,7 +57,8 @@ class TunnelTarget:
     def try_serve(self, link: SocketLink, subject: str) -> bool:
         """Serve a data channel until it ends. Return False if it belongs to another tunnel.
 
-        :param subject: the SHA-256 that identifies the channel as the heartbeat or as a stream.
+        :param subject: the SHA-256 that identifies what the channel carries: the tunnel's heartbeat
+            or one of the forwarded streams.
         """
         if subject == self._subject:
             self._open_timer.cancel()

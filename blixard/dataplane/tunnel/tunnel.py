@@ -103,7 +103,7 @@ class Tunnel:
                 connection.close()
 
     def end(self, reason: str) -> None:
-        """End the tunnel: cut all local sockets immediately, then close the data channels."""
+        """End the tunnel: cut all local sockets immediately, then close the links to the peer."""
         with self._lock:
             if self.has_ended:
                 return

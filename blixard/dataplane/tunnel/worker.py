@@ -158,7 +158,7 @@ class Worker:
             link.close()  # the channel's tunnel has ended
 
     def _connect_stream(self, tunnel: int, stream: str) -> socket.socket:
-        """Ask the daemon for a socket to a stream's destination.
+        """Ask the daemon to connect to the local socket that receives `stream`, such as "disks".
 
         No timeout is needed, because the daemon always answers.
         """
