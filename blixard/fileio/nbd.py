@@ -31,7 +31,8 @@ PAYLOAD_BYTES_MAX = 32 << 20
 def receive_exactly(sock: socket.socket, count: int) -> bytes:
     """Receive `count` bytes.
 
-    :raises EOFError: if the peer closes the connection, or has announced an invalid `count`.
+    :raises EOFError: if the peer closes the connection, or if `count` is out of range. `count` can
+        be a length that the peer has sent.
     :raises OSError: on a socket error.
     """
     if not 0 <= count <= PAYLOAD_BYTES_MAX:
