@@ -1,4 +1,4 @@
-"""Converts another hypervisor's VM to the closest VM spec, and reports the differences."""
+"""Converts another hypervisor's VM (a `Machine`) to the closest spec, and lists the differences."""
 
 from __future__ import annotations
 
@@ -56,8 +56,9 @@ def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
 
     :param used_macs: the MAC addresses that other VMs already use.
     """
-    # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Connecting
-    # the NIC instead could put a standby VM on the same network as the active VM.
+    # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Importing
+    # the NIC as connected would be unsafe: the VM may be a standby copy that was disconnected to
+    # keep it off the active VM's network.
     connected_nics = [foreign_nic for foreign_nic in machine.cards if foreign_nic.connected]
     model = next(
         (foreign_nic.model for foreign_nic in (*connected_nics, *machine.cards)), NicModel.VIRTIO
@@ -106,7 +107,8 @@ def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
     """Return `networks` without the entries for disconnected NICs.
 
-    The result is the input for `assign_networks`.
+    `networks` holds either one network per NIC of `machine` or a single network for all NICs. The
+    result is the input for `assign_networks`.
     """
     if len(networks) == len(machine.cards):
         return tuple(compress(networks, (foreign_nic.connected for foreign_nic in machine.cards)))

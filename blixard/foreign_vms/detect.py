@@ -27,8 +27,8 @@ _VMX = re.compile(r"^virtualHW\.version\s*=", re.MULTILINE | re.IGNORECASE)
 def read(data: bytes, root_disk: str = "") -> Machine:
     """Read an OVF, a Proxmox configuration or libvirt domain XML, detected by content.
 
-    :param root_disk: the label or file name of the disk to boot from, instead of the reader's
-        choice.
+    :param root_disk: the label or file name of the disk to boot from, or '' to derive the boot disk
+        from the description.
     :raises BlixardError: INVALID_ARGUMENT if the description cannot be imported. The message states
         the problem and its location.
     """

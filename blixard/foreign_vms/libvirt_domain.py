@@ -24,7 +24,7 @@ from blixard.model.hardware import GuestClock, GuestOs
 from blixard.model.vm import Firmware
 
 TPM_STATE = "tpm2-00.permall"
-"""The name of the TPM state file, which libvirt keeps in its own directories."""
+"""The name of the TPM state file. libvirt chooses its directory, so the XML has no path for it."""
 
 _BYTES_PER_UNIT: dict[str, int] = {"b": 1, "bytes": 1} | {
     f"{letter}{ending}": base**power

@@ -55,7 +55,10 @@ class MachineFile(Value, frozen=True):
 
 
 class ForeignNic(Value, frozen=True):
-    """A NIC. `model` is QEMU's name. `network` is descriptive text; '' for user networking.
+    """A NIC of a foreign VM.
+
+    `model` is QEMU's name for the NIC model. `network` describes the NIC's old network for use in
+    messages, and is '' for QEMU's user-mode networking.
 
     `vlan` and `trunk` are as in `blixard.model.network.NetworkSpec`, but are not validated.
     `bridge` is the bridge on the old host, if the description names one.
@@ -74,7 +77,7 @@ class Machine(Value, frozen=True):
     """A foreign VM. `disks` starts with the boot disk.
 
     `differences` has a sentence for each feature that cannot be imported. `max_vcpus` and
-    `max_memory_mib` are 0 unless they exceed the current values.
+    `max_memory_mib` are 0 unless they exceed `vcpus` and `memory_mib`, respectively.
     """
 
     is_ovf: bool = False
@@ -104,8 +107,8 @@ class Machine(Value, frozen=True):
     def parts(self) -> tuple[MachineFile, ...]:
         """The VM's files: firmware variables, TPM state, then the disks.
 
-        In an upload, each file's name is its index in this tuple. Client and daemon must agree on
-        the index, so the order must be the same in every Blixard version. The order follows
+        The client uploads each file to the daemon under its index in this tuple. Both must compute
+        the same index, so the order must be the same in every Blixard version. The order follows
         `MachineFile.position`, not the order in which the guest gets its disks.
         """
         disks = sorted(self.disks, key=lambda disk: disk.position)

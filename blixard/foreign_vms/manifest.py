@@ -100,7 +100,7 @@ class Manifest:
         return tuple(listed) if len(listed) == 1 else (name,)
 
     def algorithms(self, names: Iterable[str]) -> set[str]:
-        """Return the checksum algorithms listed for a file that has these names."""
+        """Return the checksum algorithms listed for a file, given the file's possible names."""
         return {algorithm for algorithm, _ in self._checksums_for(names)}
 
     def verify(self, names: Iterable[str], digests: Digests, file: str) -> None:

@@ -100,7 +100,8 @@ def _read_machine(envelope: Envelope) -> Machine:
 def _required_item(envelope: Envelope, kind: str, label: str) -> Element:
     """Return the last item of a resource type.
 
-    The items that are specific to a deployment option come last and override the general items.
+    An item for the selected OVF deployment option (such as "small") overrides a general item, and
+    `Envelope` sorts such items last.
     """
     matching = envelope.items_of_type(kind)
     if not matching:

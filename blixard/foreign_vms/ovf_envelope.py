@@ -124,7 +124,7 @@ def is_tpm(item: Element) -> bool:
 
 
 def is_version_0_9(root: Element) -> bool:
-    """Return whether the envelope predates OVF 1.0. Call this before `Envelope` rewrites it."""
+    """Return whether the envelope predates OVF 1.0. Call before `Envelope` modifies `root`."""
     return root.get("version") == "0.9" or root.find("Content") is not None
 
 

@@ -80,7 +80,8 @@ _OPTIONS = {
 }
 """The recognized options of the settings that are not data disks or NICs.
 
-A configuration may omit the name of each setting's first option.
+The first option in each tuple may be written without its name: ``vga: std`` means
+``vga: type=std``.
 """
 
 
@@ -126,7 +127,10 @@ def read(text: str) -> Machine:
 
 
 def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
-    """Return the VM's current settings, its notes, and the names of the sections that follow."""
+    """Return the VM's current settings, its notes, and the names of the ``[NAME]`` sections.
+
+    The sections follow the current settings and hold, for example, snapshots and pending changes.
+    """
     settings: dict[str, str] = {}
     notes: list[str] = []
     lines = [line.strip() for line in text.splitlines()]

@@ -1,7 +1,8 @@
 """Parses the headers of a tar archive in ustar, GNU or PAX format, without I/O.
 
-The client seeks through a local file and the daemon reads a stream. Both use this parser, so they
-accept the same archives. Source: pax(1) in POSIX.1-2017, "pax Interchange Format".
+During a VM import, the client reads an archive from a seekable file, and the daemon from a stream.
+Both use this parser, so they accept the same archives. Source: pax(1) in POSIX.1-2017, "pax
+Interchange Format".
 """
 
 from __future__ import annotations

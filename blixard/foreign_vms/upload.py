@@ -1,11 +1,11 @@
 """Defines the tar archive in which the client sends a foreign VM to the ImportVm RPC.
 
 ``machine.conf``
-    the description, in any of the three formats; always first;
+    the VM's description (OVF, Proxmox configuration or libvirt domain XML); always first;
 ``machine.mf``
     the OVF manifest, if there is one;
 ``0``, ``1``, ...
-    the files, named by their index in `Machine.parts`;
+    the VM's disks, firmware variables and TPM state, named by their index in `Machine.parts`;
 ``0.sample``, ``1.sample``, ...
     in a dry run, a `DiskSample` instead of each disk. Older daemons skip these members.
 """

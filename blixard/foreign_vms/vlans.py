@@ -16,13 +16,13 @@ from blixard.model.vm import NicSpec
 def keep_vlans(
     machine: Machine, nics: Sequence[NicSpec], networks: Iterable[NetworkSpec]
 ) -> tuple[NicSpec, ...]:
-    """Connect each tagged interface to the network with the same VLANs, if there is one.
+    """Connect each VLAN-tagged NIC to the network with the same VLANs, if there is one.
 
     If several networks match, the network whose bridge has the same name as the NIC's old bridge is
-    chosen. If several networks still match, the interface is left unchanged, because the networks
+    chosen. If several networks still match, the NIC is left unchanged, because the networks
     may lead to different switches.
 
-    :param nics: one interface for each connected NIC of `machine`.
+    :param nics: the new VM's NICs, one for each connected NIC of the original VM, `machine`.
     :param networks: the networks that the new VM may use.
     """
     networks = tuple(networks)
