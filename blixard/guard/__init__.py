@@ -1,11 +1,11 @@
-"""The guard: freezes a node's armed guests when the node's lease expires (self-fencing).
+"""The guard: freezes guests (SIGSTOP) when their node's lease expires. This is self-fencing.
 
-An *armed* VM is a VM that its node will fence if the node's lease expires. Only an
-armed VM fails over automatically.
+Only the guests of *armed* VMs are frozen. A VM is armed when its node has committed to fencing it,
+and only an armed VM fails over automatically.
 
 The guard runs as its own service, `blixard-guard`, so that fencing still works when blixardd or
-libvirtd hangs. This package therefore uses only the standard library, and imports no module after
-startup, because an upgrade replaces the files of a running guard.
+libvirtd hangs. To stay independent of both, this package uses only the standard library. It imports
+no module after startup, because an upgrade replaces the files of a running guard.
 
 1. blixardd writes `Instructions`: the lease's deadline and the guests to guard (`messages`).
 2. Several times a second, `service.Guard` finds the QEMU processes of those guests (`processes`).

@@ -2,7 +2,8 @@
 
 The guard freezes a guest by sending SIGSTOP to its QEMU process, and thaws the guest with SIGCONT.
 A *guarded* guest may run only until the node's lease expires. A *lost* guest belongs to a VM that
-has moved to another node. A guest is *forbidden* while it must not run.
+has moved to another node. The *forbidden* guests are those that must not run now: the lost guests
+and, once the lease has expired, the guarded guests.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def forbidden_guests(instructions: Instructions, now: float) -> frozenset[str]:
 
 
 def guests_to_kill(instructions: Instructions, forbidden: frozenset[str]) -> frozenset[str]:
-    """Return the forbidden guests that must never continue."""
+    """Return the lost guests, and the forbidden guests that have disks on a shared pool."""
     return instructions.lost | (instructions.shared & forbidden)
 
 
@@ -63,7 +64,7 @@ def unfenced_guests(
 
 
 def may_feed(instructions: Instructions, running: frozenset[str], now: float) -> bool:
-    """Return whether the host may stay up. `running` is the result of `unfenced_guests`."""
+    """Return whether to feed the watchdog. `running` is the result of `unfenced_guests`."""
     return lease_holds(instructions, now) or not running
 
 

@@ -23,7 +23,7 @@ def boottime() -> float:
 
 
 class GuardFiles:
-    """The two files of one node. Calls block only for microseconds, on an in-memory file system."""
+    """The two files of one node. They are in memory, so calls block only for microseconds."""
 
     def __init__(self, run_dir: Path, boot_id: str) -> None:
         self._directory = run_dir / "guard"

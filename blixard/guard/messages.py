@@ -67,8 +67,8 @@ class Status(NamedTuple):
     :param found_running: the lost guests that were running when the guard killed them.
     :param stopping: the guard is about to exit, and asks blixardd to turn off automatic failover
         for the node's VMs.
-    :param kills_shared: the guard enforces `Instructions.shared`, which older Blixard versions
-        ignore.
+    :param kills_shared: whether the guard enforces `Instructions.shared`. The guards of older
+        Blixard versions ignore that field.
     """
 
     written_at: float = 0.0

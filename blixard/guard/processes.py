@@ -54,8 +54,9 @@ class QemuProcesses:
                 # Check the name first: reading the command line of a hung process can block.
                 if not stat.name.startswith(_QEMU_NAMES):
                     continue
-                # A killed process loses its command line at once, although a thread may wait for a
-                # write for much longer. The process counts as alive until all threads have exited.
+                # A killed process loses its command line at once, but one of its threads may stay
+                # blocked in a write. The process counts as alive until all threads have exited, so
+                # fall back to the UUID from the previous scan.
                 uuid = _guest_uuid(pid) or self._known.get((pid, stat.start_time), "")
                 if uuid in uuids and (states := set(_thread_states(pid)) - _EXITED):
                     known[pid, stat.start_time] = uuid
@@ -79,10 +80,10 @@ class QemuProcesses:
 def combined_state(thread_states: Collection[bytes]) -> ProcessState:
     """Return the state of a process, given the state letters of its threads.
 
-    A thread that waits for a disk stops only after that wait. Once another thread has stopped, the
-    kernel does not let the waiting thread return to user space, so the process counts as stopped.
-    Otherwise a slow disk would make fencing appear to have failed, and the watchdog would reset the
-    host.
+    SIGSTOP stops a thread in uninterruptible sleep (state D) only when its disk I/O ends. Such a
+    thread counts as stopped once another thread has stopped, because the kernel then does not let
+    it return to user space. Without this rule, a slow disk would make fencing appear to have
+    failed, and the watchdog would reset the host.
     """
     live = set(thread_states) - _EXITED
     if live & _STOPPED:

@@ -44,7 +44,7 @@ class Watchdog(Protocol):
 
 
 class Guard:
-    """Enforces the instructions of blixardd. A new instance continues from the status file."""
+    """Enforces the instructions of blixardd. Restores its state from the status file."""
 
     def __init__(
         self,
@@ -112,7 +112,10 @@ class Guard:
         self.status = self.status._replace(stopping=True)
 
     def kill_guests(self) -> bool:
-        """Kill all listed guests, and return whether none is left. Raises OSError."""
+        """Kill all guests that the instructions list. Raises OSError.
+
+        Returns True if no process was left to kill.
+        """
         listed = self.instructions.guarded | self.instructions.lost
         processes = self._processes.find(listed)
         self._send(signal.SIGKILL, processes, listed)
@@ -164,9 +167,10 @@ class Guard:
     def _configure(self, request: WatchdogRequest) -> None:
         watchdog = self._watchdog
         if watchdog.is_open and self.instructions.guarded and self.status.timeout_seconds:
-            # Do not reconfigure the watchdog while guests are guarded. The leader computes its wait
-            # before a failover from the timeout that is recorded in the lease. With a longer
-            # timeout, the host could still be running when its VMs fail over.
+            # Do not reconfigure the watchdog while guests depend on the lease. The lease records
+            # the watchdog's timeout, from which the Raft leader computes how long to wait before a
+            # failover. If the real timeout became longer, the host could still be running when its
+            # VMs fail over.
             return
         if watchdog.is_open and request.device != self.status.device:
             self.status = self.status._replace(device="", timeout_seconds=0)

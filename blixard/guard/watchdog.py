@@ -2,8 +2,9 @@
 
 The kernel restarts the timer when the device is opened, configured or closed, and not only when the
 watchdog is fed. The guard (the self-fencing service) therefore opens and configures the device only
-while feeding is allowed. The guard also gives a duplicate of the file descriptor to systemd, so
-that a restart of the guard does not close the device.
+at times when it may also feed the watchdog, so that a necessary reset is never delayed. The guard
+also gives a duplicate of the file descriptor to systemd, so that a restart of the guard does not
+close the device.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class DescriptorStore(Protocol):
 
 
 class WatchdogDevice:
-    """At most one open watchdog device. Every method raises OSError."""
+    """At most one open watchdog device. Methods raise OSError on failure."""
 
     def __init__(self, store: DescriptorStore) -> None:
         self._store = store
