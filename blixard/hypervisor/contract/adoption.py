@@ -17,7 +17,8 @@ from blixard.model.image import ImageFormat
 OrphanPredicate = Callable[[str, str], bool]
 """Returns whether a Blixard domain is orphaned, given its UUID and its directory.
 
-A domain is orphaned when its VM no longer exists. An orphaned domain counts as foreign.
+A domain is orphaned if the cluster state no longer has a record of its VM. An orphaned domain
+counts as foreign.
 """
 
 
@@ -38,7 +39,7 @@ class AdoptionBackend(Protocol):
         """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
 
     async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
-        """Remove an orphaned domain and its directory, like `undefine` but by name.
+        """Remove an orphaned domain and its directory, like `Backend.undefine` but by name.
 
         Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
         active, or is not orphaned. A domain that was created outside Blixard is never orphaned.
@@ -68,9 +69,10 @@ class AdoptionBackend(Protocol):
         *,
         disk: int = 0,
     ) -> ImageFormat | None:
-        """Write a disk of a foreign domain, including its backing files, to an empty file.
+        """Write a disk of a foreign domain, including its backing files, to the empty file `fd`.
 
-        `disk` is the index among the domain's disks. Every disk but the first is written as qcow2.
+        `disk` is the index among the domain's disks. Disk 0 becomes a base image, so the backend
+        may write it as raw or qcow2. The other disks become volumes, which are always qcow2.
         Returns the format of the written image, or None if `on_progress` cancelled the export by
         returning False.
 

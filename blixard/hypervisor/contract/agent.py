@@ -1,7 +1,8 @@
 """Defines the backend calls that run commands and copy files inside a guest.
 
-These calls need a guest agent. Its replies are untrusted: a broken or hostile guest must not be
-able to block or exhaust anything except its own call.
+These calls need a guest agent. The agent's replies are untrusted: a broken or hostile guest may
+make a call to that guest fail, but must not be able to block other calls or exhaust the host's
+resources.
 """
 
 from __future__ import annotations
@@ -121,7 +122,7 @@ class GuestAgentBackend(Protocol):
         """
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
-        """Upload a complete tar archive, unpack it in the guest, and return its metadata.
+        """Upload a complete tar archive, unpack it at `path`, and return the archive's metadata.
 
         A missing directory is created. Files in the archive replace existing files of the same
         name, and all other existing files are kept.

@@ -59,7 +59,7 @@ __all__ = [
 ]
 
 ProgressCallback = Callable[[int, int], Awaitable[bool]]
-"""Receives the bytes done and the total. Returning False cancels and undoes the work."""
+"""Receives the bytes done and the total. Returning False cancels and undoes the operation."""
 
 
 class DomainState(StrEnum):
@@ -90,8 +90,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param reason: human-readable reason for the state; may be empty.
     :param revision: the revision of the VM's spec from which the persistent definition was
         generated. That definition applies at the next boot.
-    :param running_revision: the revision from which the running guest got its hot-pluggable
-        settings. The value is set at boot and by each update(); None while off.
+    :param running_revision: the latest revision whose hot-pluggable settings the running guest has.
+        The value is set at boot and by each update(); None while off.
     :param boot_revision: the revision that the running guest booted from; None if off or unknown.
     :param changed: the parts of the persistent definition that have drifted since define():
         ``memory``, ``vcpus``, ``disks``, ``cards`` (NICs).
@@ -109,7 +109,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param reverting: the number of a pending request to revert to a snapshot, which record_revert()
         stored in the definition; 0 if no revert is pending.
     :param saved: the domain is off, and its next start restores saved memory (managed save).
-    :param keeps_name: the domain is off, but the hypervisor currently cannot rename it.
+    :param keeps_name: the domain is off, but the hypervisor currently cannot rename it, for example
+        because the domain has snapshots or a managed save.
     :param machine: the running guest's machine type; '' while off.
     :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
         type) that the guest booted with; 0 for none.
@@ -305,7 +306,7 @@ class Backend(
     async def undefine(self, uuid: str, directory: str) -> None:
         """Force the guest off, then remove the definition and directory if they exist.
 
-        Raises FAILED_PRECONDITION if the definition names another directory.
+        Raises FAILED_PRECONDITION if `directory` is not the directory in the domain's definition.
         """
 
     async def observe(self, uuid: str) -> Observation | None:
@@ -329,7 +330,7 @@ class Backend(
 
         `on_progress` is called several times a second. If it returns False, the partial copy is
         removed and this method returns False. Cancelling the calling task does not stop the copy,
-        so a cancelled caller must make `on_progress` return False.
+        so `on_progress` must return False once that task is cancelled.
 
         Raises FAILED_PRECONDITION if the source is missing, is active, or has a managed save.
         Raises the same code if the source has a different base image or a larger disk than
@@ -357,8 +358,8 @@ class Backend(
         """Write the root disk of a stopped domain, including its base image, to an empty file.
 
         Returns the format of the written image, or None if `on_progress` returned False. The domain
-        cannot start during the export. Cancelling the calling task does not stop the export, so a
-        cancelled caller must make `on_progress` return False.
+        cannot start during the export. Cancelling the calling task does not stop the export, so
+        `on_progress` must return False once that task is cancelled.
 
         Raises FAILED_PRECONDITION if the domain is missing, is active or has a managed save, and
         RESOURCE_EXHAUSTED if the disk is full.
@@ -401,8 +402,9 @@ class Backend(
 
         May be called before open().
 
-        Calls for these guests raise UNAVAILABLE without reaching the hypervisor. For each guest
-        that leaves the set, the backend sends an event and corrects the guest's clock.
+        Calls for these guests raise UNAVAILABLE without reaching the hypervisor. A guest that is no
+        longer in `uuids` has been thawed: the backend sends an event for that guest and corrects
+        its clock, which fell behind during the freeze.
         """
         ...
 

@@ -31,7 +31,7 @@ class DiskChanges(NamedTuple):
 
 
 class SplitDisks(NamedTuple):
-    """A domain at the moment of `split_changes`.
+    """A domain's disks, firmware variables and TPM state at the moment of `split_changes`.
 
     `files` maps the path of each disk to a file that has the disk's content at that moment, and
     that does not change before `merge_changes`.
@@ -42,7 +42,7 @@ class SplitDisks(NamedTuple):
 
 
 class ChangesBackend(Protocol):
-    """The part of `Backend` for a migration onto a replica. The common rules apply here."""
+    """The calls for a migration onto a replica. The guarantees documented on `Backend` apply."""
 
     async def inspect_changes(self, uuid: str, since: str) -> Mapping[str, DiskChanges]:
         """Return the changes of the root disk and of each attached volume, by path.
@@ -52,11 +52,12 @@ class ChangesBackend(Protocol):
         """
 
     async def split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
-        """Separate the blocks that changed since `since` from the disks, so that `send` sends them.
+        """Split the disks: copy the blocks that changed since `since` to separate files.
 
-        A running guest keeps running, and its later writes are added to the changes. Until
-        `merge_changes`, the only allowed calls are those for migration, `destroy` and `undefine`.
-        Call `merge_changes` after an error or a cancellation too.
+        `send` then sends those files instead of the complete disks. A running guest keeps running,
+        and its later writes go to those files too. Until `merge_changes`, the only allowed calls
+        are those for migration, `destroy` and `undefine`. Call `merge_changes` after an error or a
+        cancellation too.
 
         :param checkpoint: the name of a new checkpoint, which is taken at or before the split and
             migrates with the domain's other checkpoints.
@@ -65,7 +66,8 @@ class ChangesBackend(Protocol):
     async def merge_changes(self, uuid: str, directory: str) -> None:
         """Undo `split_changes`, keeping all writes. Does nothing if the disks are not split.
 
-        A live migration of a guest with snapshots also splits the disks.
+        `send` itself splits the disks for the live migration of a guest with snapshots. This method
+        undoes that split too.
 
         :param directory: the domain's directory.
         """
@@ -94,9 +96,9 @@ class ChangesBackend(Protocol):
         """
 
     async def keep_replica(self, uuid: str, directory: str) -> bool:
-        """Delete the rollback points of a domain that has arrived, if it has any.
+        """After a successful migration, delete any rollback points of the domain's disks.
 
-        Returns False if the guest has to run before the rollback points can be deleted.
+        Returns False, and deletes nothing, while the guest is paused. Call again once it runs.
         """
 
 
@@ -109,5 +111,8 @@ def untracked_error(disk: str) -> BlixardError:
 
 
 def paused_error() -> BlixardError:
-    """Return the error for a paused guest, whose disks QEMU may not have activated yet."""
+    """Return the error for a paused guest, whose disks cannot be split.
+
+    After a migration, QEMU keeps the disks inactive (not writable) until the guest is resumed.
+    """
     return BlixardError(Code.FAILED_PRECONDITION, "the guest is paused")

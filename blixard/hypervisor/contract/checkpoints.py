@@ -4,9 +4,10 @@ A *checkpoint* is a point in time from which changes to the disks are tracked. E
 or replication) has its own named series of checkpoints, called a *chain*. The consumer requests the
 changes since the last checkpoint whose data it stored safely.
 
-A domain has one read session (`CheckpointExport`) at a time, and a session can be preempted. The
-unread extents then remain pending: at the next checkpoint the consumer reads those extents and the
-new changes. The consumer's data is complete once a session ends with no extent pending.
+A consumer reads a checkpoint in a *read session* (`CheckpointExport`). A domain has one session at
+a time, and another consumer or operation can preempt that session. The preempted consumer remembers
+the extents that it has not read, and reads them at its next checkpoint together with the new
+changes. The consumer's copy is complete once a session ends with no extent left unread.
 """
 
 from __future__ import annotations
@@ -133,7 +134,7 @@ class StoredDisk(Protocol):
 
 
 class CheckpointBackend(Protocol):
-    """The checkpoint part of `Backend`, whose common rules apply here."""
+    """The checkpoint calls of a backend. The guarantees documented on `Backend` apply."""
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
@@ -144,10 +145,10 @@ class CheckpointBackend(Protocol):
         operation, such as a migration, a revert or a start. A request for another checkpoint ends
         the session too, but only after the session has run for `TIME_SLICE_SECONDS`.
 
-        Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
-        live migrations, hot-plugs and restarts of the daemon and libvirtd. If the checkpoint
-        `since` is unknown or unreliable for a disk, the disk must be read in full, and its
-        `DiskReader.incremental` is False.
+        The chain's checkpoints other than the new checkpoint and `since` are deleted. Checkpoints
+        survive clean shutdowns, live migrations, hot-plugs and restarts of the daemon and libvirtd.
+        If the checkpoint `since` is unknown or unreliable for a disk, the disk must be read in
+        full, and its `DiskReader.incremental` is False.
 
         :param chain: the chain's name, which has 1 to 40 characters from ``a-z``, ``0-9`` and
             ``-``.

@@ -16,8 +16,8 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
     :param mac: unicast MAC address, lower-case, colon-separated.
     :param network: a name in :class:`blixard.hypervisor.networks.table.NetworkTable`. ``user`` is
         QEMU's user-mode network, which allows only outbound connections.
-    :param address: the address that DHCP reserves for the guest; '' for a dynamic or unmanaged
-        address. An address outside the network's guest range is treated as ''.
+    :param address: the address that DHCP reserves for the guest; '' for no reservation. An address
+        outside the range that the network assigns to guests is treated as ''.
     """
 
     mac: str
@@ -101,8 +101,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
 
     :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
     :param directory: absolute path that holds the overlay, cloud-init seed, console log and
-        firmware variables. undefine() removes the directory, so nothing in it may outlive the
-        domain.
+        firmware variables. undefine() removes the directory, so files that must outlive the domain
+        belong elsewhere.
     :param revision: the spec revision this definition came from; :class:`Observation` reports it.
     :param max_vcpus: the highest vCPU count that update() can reach by hot-plugging; 0 disables
         hot-plug.

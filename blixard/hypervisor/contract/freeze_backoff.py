@@ -1,8 +1,8 @@
 """Stops freezing a guest's file systems for a while after a slow or failed freeze. No I/O.
 
-A guest cannot write to its disks during a freeze. If a freeze hook in the guest takes longer than
-the replication interval, the next freeze would start as soon as the last one ends, and the guest
-would be stalled almost all the time.
+A guest cannot write to its disks during a freeze. Each replication run can freeze the guest.
+Without a backoff, a guest whose freeze hook takes longer than the replication interval would be
+frozen again as soon as it is thawed, and would be stalled almost all the time.
 """
 
 from __future__ import annotations

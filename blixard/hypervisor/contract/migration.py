@@ -35,7 +35,8 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param owner: the owner to record in the domain's metadata, which identifies the backend that
         manages the domain.
     :param direct_io: whether the disks can be opened with O_DIRECT.
-    :param name: the domain's name, which may be newer than the running guest's name on the source.
+    :param name: the domain's name on the target. The name on the source differs if the VM was
+        renamed while its guest was running.
     :param live: True for a live migration, False for an offline migration.
     :param since: '' if the target starts with empty disks. Otherwise the target starts with a
         replica of the disks, and `since` names the checkpoint (point in time) of that replica. See
@@ -139,14 +140,16 @@ class MigrationBackend(Protocol):
         *,
         live: bool = True,
     ) -> TargetLayout:
-        """Prepare everything that the hypervisor does not migrate. Do not define the domain.
+        """On the target, create what the hypervisor does not migrate, without defining the domain.
 
         This creates the directory, empty disks of the exact sizes, the cloud-init seed and the
         networks. Leftovers of an earlier attempt, including a paused guest, are removed first. If
         an old disk were reused, the guest would see old data in the blocks that the migration does
-        not write. Do not call this method on the host that has the VM's run permit. A running guest
-        is left unchanged and causes FAILED_PRECONDITION. Disks on shared storage are neither
-        changed nor sent.
+        not write. Disks on shared storage are neither changed nor sent.
+
+        Do not call this method on the host that has the VM's run permit, because the VM's disks
+        would be removed as leftovers. If the guest is running on this host, the method changes
+        nothing and raises FAILED_PRECONDITION.
 
         :param domain: its root disk must have the same size as on the source.
         :param volume_bytes: the virtual size of each volume, by name.
@@ -167,15 +170,18 @@ class MigrationBackend(Protocol):
         """Migrate a guest, live or offline as `layout` specifies. The source's files are kept.
 
         Returns True when the guest is gone from this host and complete on the target, with its
-        snapshots: either paused, or off with its saved memory.
+        snapshots. After a live migration, the guest is paused there. After an offline migration,
+        the guest is off and keeps any saved memory.
 
         After the live migration of a guest with snapshots, call `restore_snapshots` on the host
-        that has the guest. If that host is the source, call `merge_changes` first.
+        that has the guest. If the migration failed and that host is the source, call
+        `merge_changes` first.
 
         Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts
         it. After an abort or any error, use `reclaim_guest` to find out where the guest is.
 
-        :param native: None sends the disks and the memory of a live migration through `sockets`.
+        :param native: where QEMU sends the disks and the memory of a live migration directly. If
+            None, they go through `sockets`.
         :param on_left: may be called once during a live migration, as soon as the guest is complete
             on the target and can never run here again. The guest has then left, even if `send`
             fails afterwards. In that case a stopped domain can remain on this host.
@@ -212,8 +218,8 @@ class MigrationBackend(Protocol):
     async def live_migration_blocker(self, uuid: str) -> str:
         """Return why an active guest cannot be live-migrated; '' if it can.
 
-        Raises `unresponsive_error` if the guest's process hangs, because such a guest cannot be
-        shut down for an offline migration either.
+        If the guest's process hangs, raises `unresponsive_error` instead of returning a reason. An
+        offline migration is no alternative then, because the guest cannot be shut down.
         """
 
 

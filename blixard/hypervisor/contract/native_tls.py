@@ -23,9 +23,9 @@ from blixard.model.formats.tunnel_offer import TunnelOffer
 NATIVE_FIELD = "native_tls"
 """The `field` of errors after which the migration must use the tunnel instead of native TLS."""
 BUSY_SECONDS = 20.0
-"""How long a migration waits for the host's certificate directory before it uses the tunnel.
+"""How long a migration waits to lock the certificate directory before it uses the tunnel instead.
 
-Other migrations hold that directory while they start.
+QEMU loads its certificates from one directory per host, which each migration locks while it starts.
 """
 
 Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
@@ -39,14 +39,17 @@ class PortPair(NamedTuple):
 
 
 class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the target listens for a probe. An empty `host` means the target's own address."""
+    """Where the target listens for a probe, the source's test that the ports are reachable.
+
+    An empty `host` means the address that the target has as a cluster member.
+    """
 
     host: str
     ports: PortPair
 
 
 class NativeRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The source's request: the ports that it has probed, and its key for this attempt (PEM)."""
+    """The source's request: the probed ports, and its public key (PEM) for this attempt."""
 
     ports: PortPair
     public_key: bytes
@@ -69,10 +72,10 @@ class OutgoingAttempt(Protocol):
     async def lock(self) -> None:
         """Lock this host's certificate directory now, instead of in `start`.
 
-        Each host has one such directory. An attempt holds the directory until QEMU has loaded the
+        Each host has one such directory. An attempt holds the lock until QEMU has loaded the
         certificates, which takes about a second.
 
-        :raises BlixardError: `busy_error` if another attempt still holds the directory after
+        :raises BlixardError: `busy_error` if another attempt still holds the lock after
             `BUSY_SECONDS`.
         """
 

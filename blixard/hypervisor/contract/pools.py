@@ -13,7 +13,7 @@ from blixard.hypervisor.contract.domain import Domain, Overlay
 class DiskMove(msgspec.Struct, frozen=True, kw_only=True):
     """The move of a root disk or a volume to another path.
 
-    :param uuid: the domain that has the disk; '' for none.
+    :param uuid: the domain that the disk is attached to; '' for an unattached disk.
     :param overlay: the root disk at its new path; None for a volume.
     :param may_start: whether `move_disk` may start a new copy. If False, the call only continues or
         ends a copy that an earlier call has started.
@@ -39,8 +39,8 @@ class PoolBackend(Protocol):
         the source and no copy is in progress, for example because `on_progress` returned False.
 
         After an error or a cancellation, the state is unknown. Call this method again with
-        `may_start` set to False, which brings the disk into one of those two states. The copy of an
-        active guest's disk has no snapshots and no checkpoints.
+        `may_start` set to False, and the result then has one of the two meanings above. The copy of
+        an active guest's disk has no snapshots and no checkpoints.
         """
 
     async def finish_disk_move(self, uuid: str, directory: str) -> None:

@@ -27,7 +27,7 @@ class ObservedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SnapshotBackend(Protocol):
-    """The snapshot part of Backend, whose common rules apply here.
+    """The snapshot calls of a backend. The guarantees documented on `Backend` apply.
 
     A snapshot contains the domain's definition, every writable disk, the UEFI variables, the TPM
     state and, for an active guest, the memory. Snapshots are stored with the domain and removed
@@ -48,7 +48,7 @@ class SnapshotBackend(Protocol):
         """Delete a snapshot if it exists. The domain may be in any state."""
 
     async def record_revert(self, uuid: str, request_number: int) -> None:
-        """Store the number of a revert request in the definition.
+        """Mark a revert as pending, by storing its request number in the domain's definition.
 
         Observation.reverting reports the number until the next snapshot_revert() or define().
         """
@@ -65,9 +65,10 @@ class SnapshotBackend(Protocol):
     async def restore_snapshots(self, uuid: str, directory: str) -> None:
         """Make the snapshots usable again after a live migration, on the host that has the domain.
 
-        Until this call, the snapshots' metadata is kept in the file `VmFiles.snapshot_note`. While
-        that file exists, `snapshots` may omit snapshots, and `send` fails. Does nothing if that
-        file or the domain does not exist.
+        A live migration moves the snapshots' metadata from the hypervisor to the file
+        `VmFiles.snapshot_note`, and this call moves the metadata back. While that file exists,
+        `snapshots` may omit snapshots, and `send` fails. Does nothing if that file or the domain
+        does not exist.
 
         :param directory: the domain's directory.
         """

@@ -1,4 +1,4 @@
-"""Defines the backend calls for a root disk whose base image is still arriving.
+"""Defines the backend calls for a root disk whose base image the node is still fetching.
 
 A domain *streams* from the first define() with `Overlay.is_streamed` until end_streaming() has
 returned True. Meanwhile the guest reads the base image from an NBD export, and pauses with
@@ -23,14 +23,15 @@ class StreamingBackend(Protocol):
         """
 
     async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:
-        """Switch the root disk to the file `overlay.base_path`. Return whether that is complete.
+        """Switch the base image to the file `overlay.base_path`. Return True once switched.
 
-        An active guest's overlay is copied first, so the caller repeats the call while it returns
-        False. The disk must not grow meanwhile. The guest pauses briefly for the switch itself. A
-        domain with saved memory cannot switch until it has been started.
+        For an active guest, the overlay must first be copied to a new overlay on that file. The
+        copy runs in the background, so the caller repeats the call until it returns True. The disk
+        must not grow meanwhile. The guest pauses briefly for the switch itself. A domain with saved
+        memory cannot switch until it has been started.
 
         After a crash or an error, call end_streaming() again before making any other change to the
-        domain. That call continues or undoes the work, and no write of the guest is lost.
+        domain. That call continues or undoes the switch, and no write of the guest is lost.
 
         :param resume_after_error: also resume a guest that a disk error has paused.
 

@@ -49,6 +49,6 @@ class Tunnels(Protocol):
 
         The sockets' directory is created, and is removed when the tunnel ends.
 
-        :raises BlixardError: UNAVAILABLE, naming the port and the setting, if the target is
-            unreachable or refuses the connection.
+        :raises BlixardError: UNAVAILABLE if the target is unreachable or refuses the connection.
+            For an unreachable target, the message names the port and the setting that selects it.
         """

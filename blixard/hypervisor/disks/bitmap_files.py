@@ -1,8 +1,8 @@
 """Lists, adds and removes the dirty bitmaps of a qcow2 file that is not in use by a guest.
 
 Each bitmap records the writes since its creation. QEMU marks bitmaps as in use while it may write
-to the file, and stores them on close. A bitmap that is still marked was left by a killed process
-and is unreliable.
+to the file, and stores them on close. A bitmap that is still marked was left by a killed process.
+Such a bitmap is *inconsistent*: it may have missed writes.
 
 Source: QEMU, docs/interop/qcow2.txt, "Bitmaps extension" and "Bitmap directory".
 """

@@ -1,4 +1,4 @@
-"""Merges qcow2 files, copies their dirty bitmaps, and keeps internal snapshots, using qemu-img.
+"""Merges qcow2 files, copies their dirty bitmaps, and manages internal snapshots, using qemu-img.
 
 No guest may be using the files. A rollback point is an internal snapshot that preserves a disk's
 content while a migration writes to the disk. libvirt has no metadata for that snapshot. QEMU writes
@@ -39,8 +39,9 @@ _TIMEOUT_SECONDS = 86_400  # a generous limit, because the duration grows with t
 async def commit(changes: Path, disk: Path) -> None:
     """Durably write the blocks of `changes` to `disk`. Idempotent.
 
-    The bitmaps of `disk` record the writes. The files' backing files are not needed, because both
-    files have the same cluster size and only complete clusters are written.
+    The bitmaps of `disk` record the writes. The base image of `disk` is not opened. QEMU would need
+    it only to fill a partly written cluster, and `changes` has the same cluster size as `disk`, so
+    only complete clusters are written.
     """
     async with AsyncExitStack() as stack:
         top, base = [

@@ -25,7 +25,7 @@ from blixard.hypervisor.host.files import make_directory, remove_directory, tran
 from blixard.model.errors import BlixardError, Code
 
 CloneStep = Callable[[ProgressCallback], Awaitable[bool]]
-"""One step of the work, which reports its progress and returns False if cancelled."""
+"""One step of copying the disks. The step reports its progress and returns False if cancelled."""
 
 _MIB = 1 << 20
 
@@ -84,7 +84,7 @@ def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> 
 async def create_atomically(
     domain: Domain, clone_source: CloneSource, work: Callable[[], Awaitable[bool]]
 ) -> bool:
-    """Run `work` in an empty directory, and remove all of its files unless it returns True."""
+    """Empty the clone's directory and run `work`. Remove the copies unless `work` returns True."""
     directory = Path(domain.directory)
     copies = [Path(path) for path in (*clone_source.volumes.values(), domain.overlay.path)]
     root_directory = copies[-1].parent  # differs from `directory` if the disk is in a pool

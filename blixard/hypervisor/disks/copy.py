@@ -30,7 +30,10 @@ _FICLONE = 0x40049409  # linux/fs.h: _IOW(0x94, 9, int)
 _NO_RANGE_COPY = frozenset({errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})
 
 OverlayInspector = Callable[[Overlay], bool]
-"""Returns whether the overlay's file exists; raises FAILED_PRECONDITION if it does not match."""
+"""Returns whether the overlay's file exists.
+
+Raises FAILED_PRECONDITION if the file is larger than specified, or has a different base image.
+"""
 
 
 PROBLEM_RUNNING = "is running: stop it first"
@@ -99,8 +102,8 @@ class FileCopier:
     Uses a reflink, which takes no time or space, if the file system supports it. Otherwise the data
     is copied and holes are preserved. Progress counts allocated bytes.
 
-    :param expect_unchanged: require that the source is not written. If False, only the parts of the
-        source that do not change are valid in the copy.
+    :param expect_unchanged: make `finish` fail if the source was modified during the copy. If
+        False, the source may be modified, and the copy is valid only for the unmodified parts.
     :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
     """
 

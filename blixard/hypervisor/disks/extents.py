@@ -8,14 +8,14 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX,
 
 
 def total_bytes(extents: Iterable[Extent]) -> int:
-    """Return the total length of the extents, including zero extents."""
+    """Return the total length of the extents, including those that read as zeros."""
     return sum(extent.length for extent in extents)
 
 
 def merge(extents: Iterable[Extent]) -> list[Extent]:
     """Merge unsorted, possibly overlapping extents into as few extents as possible.
 
-    A range is zero only if no extent marks it as data.
+    Where a data extent overlaps a zero extent (one that reads as zeros), the result is data.
     """
     ordered = sorted(extent for extent in extents if extent.length > 0)
     data = _coalesce(extent for extent in ordered if not extent.zero)

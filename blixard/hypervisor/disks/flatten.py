@@ -59,8 +59,9 @@ async def flatten(
         file's size, and is reported to `on_progress` as the total.
     :param is_own_disk: True if Blixard manages the disk. The unprivileged user that runs
         qemu-img (the sandbox user) then owns the disk temporarily. If False, the file's owner is
-        never changed, because a crash could leave another program's disk with the wrong owner. In
-        that case qemu-img runs with the resource limits, but not as the sandbox user.
+        never changed, because a crash could leave another program's disk with the wrong owner. For
+        such a disk, qemu-img runs as this process's user, and only the sandbox's resource limits
+        apply.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.

@@ -1,8 +1,8 @@
 """Keeps the disks that a VM left on this host when it failed over to another node.
 
-These *old disks* may hold writes that never reached the replica. Nothing is copied. Volumes may be
-on a different file system than root disks, so each disk is renamed within its own directory tree.
-Every function blocks.
+These *old disks* may hold writes that never reached the replica from which the VM restarted. The
+disks are renamed, not copied. Root disks and volumes go to separate directories, because they may
+be on different file systems. Every function blocks.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ def set_aside(
 ) -> OldDisks:
     """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
 
-    If any of the `layouts` contains a disk, the VM's other files are kept too. Even a disk in a
-    storage pool needs files from the data directory, such as the UEFI variables. If no disk is
-    found, the other files are removed.
+    If any of the `layouts` contains a disk, the VM's other files are kept in all layouts, because a
+    disk in a storage pool also needs files from the data directory, such as the UEFI variables. If
+    no disk is found, the other files are removed.
 
     :param layouts: the data directory and the local pools.
     :param volumes: the name of each volume, by UUID.

@@ -45,7 +45,7 @@ async def create_overlay(overlay: Overlay, size_bytes: int) -> None:
 
 def inspect_overlay(overlay: Overlay) -> bool:
     """Return whether the overlay exists. Raises FAILED_PRECONDITION like `ensure_overlay`."""
-    if not overlay.is_streamed:  # the NBD server checks a streamed base
+    if not overlay.is_streamed:  # a base that is read over NBD is checked by the NBD server
         check_base(overlay)
     existing = read_header(Path(overlay.path))
     if existing is not None:

@@ -116,9 +116,10 @@ def _make_empty(path: Path) -> None:
 async def lend_to_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     """Open a file and make the sandbox user its owner for the duration of the context.
 
-    QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. After a
-    crash the sandbox user still owns the file, but cannot list the file's directory. libvirt resets
-    the owner when the guest starts, and so does the next call of this function.
+    QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. If blixardd
+    crashes inside the context, the sandbox user remains the owner. The exposure is limited, because
+    that user cannot list the file's directory. libvirt resets the owner when the guest starts, and
+    so does the next call of this function.
 
     Raises FAILED_PRECONDITION if the file cannot be opened.
     """

@@ -91,8 +91,8 @@ class ReaderLock:
     async def end(self, uuid: str, reason: str) -> None:
         """End the domain's read session now, if one has begun.
 
-        The caller must hold the domain's KeyedQueue lock, which keeps the next session from
-        beginning.
+        The caller must hold the backend's per-domain call lock (a `KeyedQueue`, not this reader
+        lock). Sessions begin under that lock, so the next session cannot begin meanwhile.
         """
         if (current := self._current.get(uuid)) and current[0].started.is_set():
             await current[0].end(reason)

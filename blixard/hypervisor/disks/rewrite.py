@@ -32,7 +32,7 @@ from blixard.hypervisor.host.files import commit_partial, partial_path
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, fd_path, image_sandbox
 
-_TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
+_TIMEOUT_SECONDS = 86_400  # a last resort; callers can cancel earlier through `on_progress`
 
 
 async def extract(

@@ -3,7 +3,8 @@
 An internal snapshot stores the guest's memory in the disk image, past the end of the virtual disk.
 A revert maps that area into the active image, and QEMU does not clear the area when the disk grows,
 so the guest could read the old memory. The area is overwritten before the disk grows, so a crash at
-any point exposes nothing. Snapshots keep their own copy. Format: QEMU, docs/interop/qcow2.txt.
+any point exposes nothing. The snapshot itself is not affected, because its clusters are
+copy-on-write. Format: QEMU, docs/interop/qcow2.txt.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def check_erased(path: Path) -> None:
 
 
 def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
-    """Yield the offset in the saved memory, and the length, of each non-zero mapped cluster."""
+    """Yield (offset, length) of each non-zero cluster, relative to the saved memory's start."""
     data = os.pread(fd, V2_HEADER_BYTES, 0)
     if len(data) < V2_HEADER_BYTES:
         raise EOFError

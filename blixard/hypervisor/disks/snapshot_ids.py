@@ -1,7 +1,8 @@
 """Keeps QEMU from mistaking the name of an internal snapshot for the ID of another snapshot.
 
 QEMU numbers the snapshots in each qcow2 file. For a revert, QEMU looks the given name up among
-these IDs first, and no command of QEMU can rename a snapshot or change an ID. Format: QEMU,
+these IDs first, so a revert to the snapshot named "2" would restore the snapshot with ID 2. QEMU
+has no command to rename a snapshot or change an ID, so this module edits the file. Format: QEMU,
 docs/interop/qcow2.txt, "Snapshots".
 """
 

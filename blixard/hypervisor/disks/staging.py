@@ -27,7 +27,8 @@ from blixard.hypervisor.host.layout import Layout, VmFiles
 STALE_SECONDS = 600.0
 """The age at which a complete staging directory counts as stale.
 
-A Raft command creates the restored VM. After this time, that command can no longer be applied.
+Once the directory is complete, the node proposes the Raft command that creates the restored VM. The
+files must be kept while that command may still be applied, which is no longer than this time.
 """
 _PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
 
@@ -92,7 +93,10 @@ class Staging:
 
 
 def find_stale(vms: Path) -> list[Staging]:
-    """Return staging directories that are incomplete or old. A restore may still be using some."""
+    """Return the staging directories that are incomplete or older than `STALE_SECONDS`.
+
+    The caller must skip the directories that a running restore or a VM record still refers to.
+    """
     stale = []
     for path in vms.glob(f"{_PREFIX}*"):
         try:

@@ -1,9 +1,10 @@
 """Implements `blixard.hypervisor.contract.changes` in the fake backend.
 
 `split_changes` must provide a file with each disk's content at the time of the split. The libvirt
-backend redirects later writes to an overlay. This backend instead copies the disk to the overlay's
-path, because tests keep writing to the disk's own path to simulate a guest. A rollback point is an
-empty record in the disk's write log.
+backend redirects later writes to an overlay. This backend cannot do that, because tests simulate a
+guest by writing to the disk's own path. It provides a copy of the disk instead, stored where the
+overlay would be. A fake disk file is a log of writes, in which a zero-length write marks a rollback
+point.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class FakeChanges(FakeDomains):
 def copy_changes(record: DomainRecord, target: Domain) -> DomainRecord:
     """Write the changes since the oldest checkpoint to the target's disks. Blocks.
 
-    Returns the record with the positions that its checkpoints have in the target's write logs.
+    Returns `record` with each checkpoint updated to its position in the target's write logs.
     """
     checkpoints: dict[str, dict[str, tuple[int, int]]] = {name: {} for name in record.checkpoints}
     volumes = {disk.name: disk.path for disk in target.disks}

@@ -77,9 +77,9 @@ class _Writer:
 class FakeCheckpoints(FakeDomains):
     """The checkpoint and disk access methods of `FakeBackend`.
 
-    Additional fault injection points are ``checkpoint:read`` and ``checkpoint:freeze`` and, with
-    the path in place of the UUID, ``write_disk:write``, ``write_disk:close`` and
-    ``read_disk:read``.
+    Additional fault injection points are ``checkpoint:read`` and ``checkpoint:freeze``, where
+    `Faults.failure` receives the domain's UUID. At ``write_disk:write``, ``write_disk:close`` and
+    ``read_disk:read``, it receives the disk's path instead.
     """
 
     @asynccontextmanager

@@ -1,8 +1,9 @@
 """Reads and writes the content of the fake backend's disks. Every function blocks.
 
-The first line of a disk file describes the disk. Any plain bytes after that line are the start of
-the disk. Each write is then appended as a record. The file therefore grows only by the data
-written, and the changes since a checkpoint are the records appended since then.
+The first line of a disk file describes the disk. The rest of the file (the *body*) is a write log,
+to which each write is appended as a record. Any bytes before the first record count as a write at
+offset 0. The file grows only by the data written, and the changes since a checkpoint are
+the records appended since then.
 """
 
 from __future__ import annotations

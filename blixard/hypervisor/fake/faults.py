@@ -35,9 +35,10 @@ class Faults(msgspec.Struct, kw_only=True):
 
     Unless stated otherwise, a callback receives a domain's UUID.
 
-    :param failure: called with the method name and the UUID (or "") at the start of each call, and
-        as ``define:commit`` between creating a domain's files and recording its definition. A
-        returned error is raised at that point.
+    :param failure: called with the method name and the UUID (or "") at the start of each call. Also
+        called at named points inside some calls: for example, ``define:commit`` lies between
+        creating a domain's files and recording its definition. If the callback returns an error,
+        the backend raises it.
     :param ignores_power_button: True keeps the guest running after a shutdown request.
     :param lacks_agent: True simulates a guest without a guest agent.
     :param has_bridge: receives a bridge name from the network table. False means that the host

@@ -80,7 +80,9 @@ class SimulatedGuard(GuardFiles):
         self._guard = Guard(files, SimulatedProcesses(), SimulatedWatchdog(), clock)
 
     def write_instructions(self, instructions: Instructions) -> None:
-        self._guard.check()  # A real guard would have acted while the daemon was stalled.
+        # Enforce the old instructions first. If the lease expired while the daemon was stalled, a
+        # real guard would already have frozen the guests.
+        self._guard.check()
         super().write_instructions(instructions)
 
     def read_status(self) -> Status:

@@ -368,7 +368,7 @@ def _copy_disks(source_domain: Domain, target_domain: Domain) -> None:
 
 
 def _copy_guest_writes(source: Path, copy: Path) -> None:
-    """Copy the guest's writes but not the first line, which contains host-specific paths."""
+    """Copy a fake disk file except for its header line, which contains host-specific paths."""
     written = source.read_bytes().partition(b"\n")[2]
     header = copy.read_bytes().partition(b"\n")[0]
     copy.write_bytes(header + b"\n" + written)

@@ -19,7 +19,7 @@ POWER_BY_STATE = {
     DomainState.STOPPING: Power.RUNNING,
     DomainState.PAUSED: Power.PAUSED,
 }
-"""The power state for each domain state. All other domain states mean stopped."""
+"""The power state for each active domain state. A state that is not listed means stopped."""
 
 
 class StoredSnapshot(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,7 +22,8 @@ class DomainRecord(msgspec.Struct, frozen=True, kw_only=True):
     :param boot_revision: the revision that the current boot was started from.
     :param disk_bytes: the size of the root disk, or 0 in a record written by an older version.
     :param reverting: the number of the revert request recorded by `record_revert`, or 0.
-    :param checkpoints: the write log position of each disk, by checkpoint name and disk file name.
+    :param checkpoints: for each checkpoint name, the `content.LogPosition` that each disk had at
+        that checkpoint, by the disk's file name.
     """
 
     domain: Domain

@@ -1,4 +1,7 @@
-"""Implements image streaming in the fake backend. A fake guest never reads the export."""
+"""Implements image streaming in the fake backend.
+
+A real guest reads a streamed base image from an NBD export. A fake guest never reads that export.
+"""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from blixard.model.volume import MIB
 GUESTS_MAX = 250
 """The maximum number of guests that report usage. A real host rarely runs more guests.
 
-A test with thousands of fake guests on one node would otherwise write a gigabyte of history files.
+A test with thousands of fake guests on one node would otherwise write a gigabyte of usage history.
 """
 
 
@@ -63,7 +63,10 @@ def _advance(before: UsageCounters, record: DomainRecord, now: float) -> UsageCo
 
 
 def _load(uuid: str, resource: str) -> float:
-    """Return the current load, above 0 and at most 1. A migration does not reset the wave."""
+    """Return the current load, above 0 and at most 1.
+
+    The load follows the wall clock, so the curve continues on another node after a migration.
+    """
     seed, now = zlib.crc32(f"{uuid} {resource}".encode()), time.time()
     peak, period_seconds = 0.15 + 0.85 * (seed % 101) / 100, 300 + seed % 601
     slow, fast = math.sin(math.tau * now / period_seconds + seed), math.sin(now / 7 + seed)

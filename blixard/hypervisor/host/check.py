@@ -1,6 +1,7 @@
 """Validates a domain's values for every backend, before anything is changed.
 
-The checks protect paths and definitions. Policy, such as quotas, is enforced elsewhere.
+The checks reject unsafe paths, and values that would make an invalid domain definition. Policy,
+such as quotas, is enforced elsewhere.
 """
 
 from __future__ import annotations

@@ -27,11 +27,12 @@ OverlayFactory = Callable[[Overlay], Awaitable[bool]]
 
 @asynccontextmanager
 async def prepare_storage(domain: Domain, make_overlay: OverlayFactory) -> AsyncIterator[None]:
-    """Create the directory, root disk and cloud-init seed durably, then run the block.
+    """Create the directory, root disk and cloud-init seed durably, then run the `with` block.
 
-    If preparation or the block fails, newly created files are removed. They are kept if the block
-    raises UNAVAILABLE, because the definition may still take effect and must not refer to missing
-    files. A later define() or undefine() resolves that case.
+    The caller typically defines the domain in that block. If preparation or the block fails, newly
+    created files are removed. They are kept if the block raises UNAVAILABLE, because the definition
+    may still take effect and must not refer to missing files. A later define() uses the kept files,
+    and undefine() removes them.
 
     A change to an existing seed is not rolled back. The definition still has its earlier revision,
     so the caller sees that the change is incomplete and repeats it.
@@ -89,10 +90,11 @@ def _prepare_pool(domain: Domain) -> None:
 
 
 def incoming_domain(domain: Domain) -> Domain:
-    """Remove the old disks of a migrating domain from this host. Blocks.
+    """On a migration's target, remove any leftover disks of the incoming domain. Blocks.
 
-    Disks on shared storage are kept, because the migration's source is using them. These disks must
-    exist. If the root disk is shared, the returned domain has `must_exist` set.
+    Disks on shared storage are kept, because the migration's source is using them. Raises
+    UNAVAILABLE if such a disk is missing. If the root disk is shared, the returned domain has
+    `must_exist` set.
     """
     for path in domain.disk_paths:
         if not is_shared(path):

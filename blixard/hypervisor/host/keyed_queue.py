@@ -31,7 +31,7 @@ class KeyedQueue:
         that delay.
 
         :param cancellable: cancel the work together with its caller. Use this for long-running work
-            that another component finishes or cleans up.
+            that is safe to interrupt because another component finishes it or cleans up after it.
         """
         lock = self._locks.setdefault(key, asyncio.Lock())
         self._users[key] = self._users.get(key, 0) + 1

@@ -6,14 +6,16 @@
       vms/                     0711: QEMU runs under another uid and must traverse it
         <uuid>/                a VM's directory, removed with the VM
           root.qcow2           the root disk: an overlay on the image
-          streaming.qcow2      the root disk while its image arrives, and ``switch.*`` while it
-                               switches; see blixard.hypervisor.host.streaming_disk
-          overlay-<disk>       a disk's changes while the VM migrates onto a replica, and
-                               ``changes-<disk>`` if the guest is off; ``merge.note`` while the
-                               overlays are merged; see blixard.hypervisor.contract.changes
-          rollback.note        the disks may still have the rollback points of such a migration
+          streaming.qcow2      the root disk while the node is still fetching its base image
+          switch.*             exist while that disk switches to the fetched image;
+                               see blixard.hypervisor.host.streaming_disk
+          overlay-<disk>       a running guest's changed blocks, during a migration to a node that
+                               has a replica of the disk; see blixard.hypervisor.contract.changes
+          changes-<disk>       the same for a guest that is off
+          merge.note           exists while those overlays are merged back into the disks
+          rollback.note        the disks may still have internal snapshots to undo such a migration
           snapshot-<name>.state  the UEFI variables and the TPM state of a snapshot
-          snapshots.note       the snapshots' metadata while a live migration keeps it from libvirt
+          snapshots.note       the snapshots' metadata, moved out of libvirt for a live migration
           move.note            the guest is paused to switch a disk to another storage pool
           base.note            the name of the base image, if the root disk is in a storage pool
           seed.iso             the cloud-init seed
@@ -30,11 +32,11 @@
 
     <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
       vms/<uuid>/
-        root.qcow2             a root disk; the VM's other files stay in its data directory
+        root.qcow2             a root disk; the VM's other files stay in <data>/vms/<uuid>/
         boot-<epoch>.state     copies of the files that another node needs for a failover from a
         snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
-      nodes/<node>.<token>     proves which file system a node sees
+      nodes/<node>.<token>     lets other nodes verify that they mount the same file system
       images.note              the image directory that the disks of a shared pool refer to
 
 """
@@ -77,7 +79,7 @@ def is_overlay(path: Path) -> bool:
 
 
 class _File:
-    """A path in a VM's directory. It is built on access, because most callers need only one."""
+    """A path in a VM's directory. Built on access, because most callers need only one path."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -127,7 +129,7 @@ class VmFiles:
         return [self.directory / name for name in names if name.startswith(_SPLIT_PREFIXES)]
 
     def has_migration_files(self) -> bool:
-        """Return whether a migration has left unfinished work. Blocks."""
+        """Return whether a migration has left overlays, changed blocks or notes. Blocks."""
         return any(
             name.startswith(_SPLIT_PREFIXES) or name in {_ROLLBACK_NOTE, _SNAPSHOT_NOTE}
             for name in self._existing_names()

@@ -52,7 +52,7 @@ def copy_variables(source: VmFiles, clone: Domain, snapshot: str = "") -> None:
     """Copy the UEFI boot entries and keys from the files in `source` to a clone.
 
     :param snapshot: the snapshot to copy the entries and keys from. If the snapshot and the clone
-        have different secure boot settings, the current files are used instead.
+        have different secure boot settings, the source VM's current variables are copied instead.
     """
     file = source.uefi_variables(secure_boot=clone.secure_boot)
     saved = load_for_snapshot(source, snapshot) if snapshot else None

@@ -39,8 +39,7 @@ class PermitFiles:
     raise BlixardError (UNAVAILABLE) if a file cannot be written.
 
     :param boot: the kernel's boot ID.
-    :param issuer: three words that identify the cluster, the cluster's incarnation and this node.
-        They are written into each file.
+    :param issuer: the text ``CLUSTER_ID.INCARNATION NODE``, which is written into each file.
     """
 
     def __init__(self, run: Path, data: Path, *, boot: str, issuer: str) -> None:
@@ -56,7 +55,7 @@ class PermitFiles:
         return self._epochs
 
     def open(self) -> None:
-        """Load the permits granted since the host booted. Delete tickets and any other file."""
+        """Load the permits from this boot. Delete all other files, including migration tickets."""
         with _translate_write_errors(self._directory):
             self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._directory.iterdir():

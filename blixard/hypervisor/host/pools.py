@@ -1,6 +1,6 @@
 """Prepares and examines the directory of a storage pool on this host.
 
-Every function blocks and may raise OSError. If the mount hangs, the function hangs too. See
+Every function blocks and may raise OSError. If the pool's mount hangs, the function hangs too. See
 `blixard.hypervisor.host.layout` for the files.
 
 A node's token is a random ID, which the node writes into the pool as the name of a file. A node
@@ -62,7 +62,8 @@ def measure(root: Path, node: str, token: str) -> tuple[int, int]:
     """Return the size and the free space of a pool in MiB.
 
     No file is opened, because closing a file on a hung mount can block other threads that start a
-    process. NFS never answers statvfs from its cache, so a hung server is always noticed.
+    process. A hung NFS server is still noticed, because the NFS client never answers statvfs from
+    its cache.
 
     :raises BlixardError: if the pool is not mounted.
     :raises OSError: EROFS if the pool is read-only.

@@ -1,4 +1,7 @@
-"""Creates a hard link to a disk file, or replaces a link with a copy. Every function blocks."""
+"""Creates a hard link to a disk file, or replaces a hard link with a copy.
+
+Every function blocks.
+"""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
 """Manages the files of a root disk whose base image is streamed. Blocking; raises OSError.
 
 A VM *streams* its base image if the guest reads the image over NBD while the node is still fetching
-the image. Once the image has arrived, the root disk switches to the local copy.
+the image. Once the image has arrived, the root disk switches to the local image file.
 
 libvirt can change a running guest's base image only by copying the overlay to another path. A
 streaming guest therefore runs on `VmFiles.streaming_disk`, so that the copy ends up at
-`VmFiles.disk`, the path that every other domain uses. Until the copy begins, both paths are hard
-links to one file, whose header already names the local base image.
+`VmFiles.disk`, the path that every other domain uses. Until the copy begins, `streaming_disk` and
+`disk` are hard links to one file, whose header already names the local base image.
 
 While `streaming_disk` exists, it holds the guest's data. Removing that file commits the switch to
 the local base image.
@@ -22,7 +22,7 @@ from blixard.hypervisor.host.layout import VmFiles
 
 
 def is_streaming(files: VmFiles) -> bool:
-    """Return whether the root disk streams its base image, or its switch is unfinished."""
+    """Return whether the root disk streams its base image, or is switching to the local file."""
     return files.streaming_disk.exists() or files.switch_note.exists()
 
 

@@ -11,9 +11,9 @@ which part implements each method:
   `migration.incoming` validate their arguments, take the domain's lock, and run the blocking
   libvirt functions of the other modules in threads.
 
-For example, `start` is `PowerCalls.start`. That method takes the lock, ends any backup that is
-reading the stopped domain's disks, and runs `domain.lifecycle.start` on a dedicated connection.
-libvirt then reports the start, and `DomainMonitor` yields an event.
+For example, `start` is `PowerCalls.start`. That method takes the lock, interrupts any backup that
+has the disk files open, and runs `domain.lifecycle.start` on a dedicated connection. libvirt then
+reports the start, and `DomainMonitor` yields an event.
 
 Blixard identifies its domains by a metadata element called the *mark* (`xml.metadata`). The mark
 includes an *owner*, a string that identifies the backend that defined the domain. A domain is

@@ -13,7 +13,10 @@ from blixard.hypervisor.libvirt.connection.main import Connection
 from blixard.hypervisor.libvirt.domain.lifecycle import DomainAction
 
 GUEST_CALLS_MAX = 8
-"""Maximum concurrent calls that may wait for QEMU. A hung QEMU holds its call until killed."""
+"""Maximum concurrent calls that may wait for QEMU.
+
+A call to a hung QEMU occupies its slot until that QEMU process is killed.
+"""
 
 STOP_CALLS_MAX = 6
 """Maximum concurrent forced stops, in a separate pool that hung guests cannot exhaust.
@@ -30,9 +33,9 @@ class LibvirtClient:
 
     `connection` serves the calls that never wait for a guest. Three pools serve the calls that can
     wait: `stop_pool` for forced stops, `memory_pool` for saving and restoring guest memory, and
-    `guest_pool` for all others. `serial` has one lock per domain UUID, and refuses work for the
-    guests in `fenced`. `save_directory` and `tpm_state_directory` are libvirt's directories for
-    managed save files and for TPM states.
+    `guest_pool` for all others. `serial` has one lock per domain UUID, and refuses calls for the
+    guests in `fenced`, whose QEMU processes are stopped (SIGSTOP) for fencing. `save_directory` and
+    `tpm_state_directory` are libvirt's directories for managed save files and for TPM states.
 
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
     """

@@ -1,10 +1,11 @@
 """Reads domain definitions and metadata without waiting for the guest.
 
 libvirt returns a domain's state and metadata even if QEMU hangs. The metadata includes the *mark*,
-the element in which Blixard records the domain's owner and revision. The full XML is different: in
-libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's call is waiting
-for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise uses a cached
-copy, so that a hung QEMU never blocks the observation of any domain.
+the element in which Blixard records which backend manages the domain and which revision of the VM's
+spec it reflects. The full XML is different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits
+up to 30 s while any client's call is waiting for QEMU. This module therefore reads the XML only
+when QEMU is idle and otherwise uses a cached copy, so that a hung QEMU never blocks the observation
+of any domain.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def query_mark(domain: Any, *, live: bool = False) -> DomainMark | None:
 
 
 def recorded_revert(domain: Any) -> int:
-    """Return the number of the pending snapshot revert in the persistent definition, or 0."""
+    """Return the request number of a pending snapshot revert, from the domain's metadata; or 0."""
     attributes = _read_metadata(domain, REVERT_NAMESPACE, live=False)
     return 0 if attributes is None else parse_number(attributes.get("order", ""))
 
@@ -89,7 +90,8 @@ def _read_metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, s
 def is_qemu_busy(domain: Any) -> bool:
     """Return whether a call that needs the domain's QEMU would have to wait.
 
-    Blocks for up to BUSY_SECONDS, since libvirt has no event for the end of a call.
+    If another call is using QEMU, this function waits up to BUSY_SECONDS for that call to end. It
+    polls, because libvirt has no event for the end of a call.
     """
     state, reason = domain.state()
     if state == libvirt.VIR_DOMAIN_PAUSED and reason in _WRITING_MEMORY:

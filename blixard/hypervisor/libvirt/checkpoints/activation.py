@@ -20,7 +20,8 @@ def activate_disks(domain: Any) -> None:
     """Activate all disks of an active virDomain. Idempotent; blocks; may raise libvirtError.
 
     QEMU has a command for this only from version 10.0. However, every version activates a disk
-    before it exports the disk, even if the export then fails because no NBD server is running.
+    before it exports the disk, even if the export then fails because no NBD server is running. This
+    function therefore attempts an export of each disk and ignores the error.
     """
     if qmp_command(domain, "query-status")["running"]:
         return

@@ -1,12 +1,15 @@
-"""Captures a running guest's disks at one point in time, for a backup job or a checkpoint.
+"""Captures a running guest's disks at one point in time, for a clone or a checkpoint.
 
-If a function takes a ``virConnect``, it blocks and may raise libvirtError.
+`begin` starts a push-mode backup job, which copies the disks for a clone. `take_checkpoint` starts
+a pull-mode job, which exports them over NBD. If a function takes a ``virConnect``, it blocks and
+may raise libvirtError.
 
 QEMU starts the job for all disks in one transaction, and then copies each block before the guest
 overwrites it. The guest's file systems are frozen only while the job starts.
 
-Before any change, a *cleanup note* in the live domain's metadata records what must be undone if
-blixardd crashes. The note disappears when QEMU exits, together with the freeze and the job.
+Before the freeze and the job begin, a *cleanup note* is written to the live domain's metadata. The
+note records what must be undone if blixardd crashes. The note disappears when QEMU exits, together
+with the freeze and the job.
 
 Source: https://libvirt.org/formatbackup.html
 """
@@ -74,8 +77,8 @@ class SourceState(NamedTuple):
     """The observed state of a domain whose disks are to be copied.
 
     `domain_id` is the libvirt domain ID, or None if the domain is off. `writable_disks` maps the
-    path of each writable disk to its target name. If a snapshot was requested, these are the disks
-    of the snapshot. `snapshots` has the names of all of the domain's snapshots.
+    path of each writable disk to its target name. For a copy from a snapshot, these are the disks
+    in that snapshot. `snapshots` has the names of all of the domain's snapshots.
     """
 
     root: str

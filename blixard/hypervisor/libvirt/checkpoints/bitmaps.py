@@ -27,10 +27,10 @@ from blixard.model.errors import BlixardError, Code
 
 
 class ObservedDisk(NamedTuple):
-    """The root disk or a volume, with its target name, file path and QEMU node name.
+    """The root disk or a volume, with its target name (such as vda), path and QEMU block node.
 
     `size_bytes` is 0 while the domain is off. `bitmaps` maps each bitmap to whether it has recorded
-    every write. Bitmaps of a read-only disk are omitted, because the guest cannot change them.
+    every write. Bitmaps of a read-only disk are omitted, because the guest cannot change that disk.
     """
 
     name: str

@@ -67,7 +67,7 @@ class DiskCloner:
     ) -> bool:
         if await disk_clone.clone_exists(domain, inspect_overlay):
             return True
-        # End any earlier job, which would keep writing to these files.
+        # End any backup job of an earlier attempt, which would keep writing to the clone's files.
         await self._serial.run(
             clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True
         )
@@ -226,8 +226,8 @@ class DiskCloner:
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_free_space, directory, 0, FREE_BYTES_MIN)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
-            # Check that this reader still holds the lock. If it does not, the job that finished
-            # could belong to another reader.
+            # Check that this clone still holds the reader lock. Otherwise its job was aborted, and
+            # the job that libvirt reports as finished could belong to the lock's next holder.
             reader_hold.check()
         for path in files.values():
             await in_thread(partial(_commit_copy, path))

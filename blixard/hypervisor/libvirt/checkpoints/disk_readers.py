@@ -61,8 +61,9 @@ class NbdReader:
         elif self._status_connection is not None:
             runs = await self._status_connection.block_status(0, size)
             await self._status_connection.close()
-            # One test serves both NBD metadata contexts. For a dirty bitmap, 1 means dirty. For the
-            # allocation depth, 1 means that the block is in the top file and not in a backing file.
+            # `flags == 1` selects the wanted blocks in both NBD metadata contexts. For a dirty
+            # bitmap, 1 means dirty. For the allocation depth, 1 means that the block is in the top
+            # file and not in a backing file.
             marked = extents.merge(
                 Extent(offset, count) for offset, count, flags in runs if flags == 1
             )
@@ -107,8 +108,9 @@ def find_unchanged_files(
 ) -> set[str]:
     """Return the files that are unchanged since the checkpoint `since`. Blocks.
 
-    This is for read-only volumes, which cannot store a bitmap. Their inode, size and modification
-    time are compared instead, and are recorded for the new `checkpoint`.
+    This is for read-only volumes, which cannot store a bitmap. Instead, each file's inode, size and
+    modification time are compared with the values recorded at `since`. The current values are then
+    recorded for the new `checkpoint`.
     """
     file = directory / STAMP_FILE
     with file_errors(f"writing to {directory}"):

@@ -116,7 +116,7 @@ class BackupJobs:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     _log.warning("failed to list the frozen guests: %s", error)
-                continue  # this runs again after libvirtd reconnects
+                continue  # a reconnection to libvirtd calls `schedule_cleanup` again
             if not all(await asyncio.gather(*map(self._lock_and_clean_up, uuids))):
                 self._cleanup_requested = True
                 await asyncio.sleep(CLEANUP_RETRY_SECONDS)

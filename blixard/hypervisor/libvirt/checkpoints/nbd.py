@@ -1,7 +1,8 @@
 """Implements a client for QEMU's NBD servers on a Unix socket.
 
-Each connection has one thread per direction. The kernel then copies a block once, directly into the
-``bytes`` that the caller receives, and the event loop wakes once per reply.
+Each connection uses blocking I/O in one thread per direction. With this design, the kernel copies a
+block once, directly into the ``bytes`` that the caller receives, and the event loop wakes once per
+reply.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ class NbdClient:
         self._receiver.stop()
 
     async def read(self, offset: int, length: int) -> bytes:
-        """Read a range as a single chunk, which saves QEMU from looking for holes first."""
+        """Read a range. The reply is requested unfragmented, so QEMU need not look for holes."""
         if not length:
             return b""
         data = await self._request(nbd.CMD_READ, offset, length, flags=_DONT_FRAGMENT)

@@ -145,7 +145,7 @@ def transaction_actions(
 
 
 def export_disks(domain: Any, domain_disks: DomainDisks, incremental: Collection[str]) -> None:
-    """Export each disk under its name, after the checkpoint."""
+    """Export each disk under its target name. Call this after taking the checkpoint."""
 
     def export(name: str, node: str, **options: object) -> None:
         qmp_command(
@@ -196,8 +196,8 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
     for node in nodes:
         if node["node-name"].startswith(_NAME_PREFIX):
             qmp_command(domain, "blockdev-del", node_name=node["node-name"])
-    # If a volume is detached during a read, libvirt fails to close its nodes and forgets them.
-    # Close those block nodes here.
+    # If a volume is detached while it is exported, libvirt fails to close the volume's QEMU block
+    # nodes and stops tracking them. Close those block nodes here.
     attached = {block_node_name(source) for source in parse_xml(domain.XMLDesc()).iter("source")}
     for node in nodes:
         name, bitmaps = node["node-name"], node.get("dirty-bitmaps", ())

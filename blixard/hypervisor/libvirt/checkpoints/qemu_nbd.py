@@ -1,9 +1,9 @@
 """Runs qemu-nbd to read and write disks while no guest is using them.
 
 Like qemu-img, qemu-nbd runs with resource limits and as an unprivileged user (the *sandbox user*).
-This process creates the listening socket, connects to it, and unlinks it before qemu-nbd starts. No
+blixardd creates the listening socket, connects to it, and unlinks it before qemu-nbd starts. No
 other process can therefore connect. qemu-nbd exits when its last connection closes, so it does not
-outlive this process.
+outlive blixardd.
 """
 
 from __future__ import annotations

@@ -18,10 +18,10 @@ from blixard.hypervisor.libvirt.domain.lookup import require_managed
 
 
 async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = "") -> None:
-    """Erase saved memory in a volume or the root disk, if a running guest is using that disk.
+    """Erase saved memory in a disk, if a running guest is using that disk.
 
-    Each qemu-io command is sent in a separate libvirt call. Erasing gigabytes in a single call
-    would exceed the call's timeout.
+    `path` is a volume's file, or '' for the root disk. Each qemu-io command is sent in a separate
+    libvirt call. Erasing gigabytes in a single call would exceed the call's timeout.
     """
     operation = f"erase saved memory in a disk of domain {uuid}"
     domain_disks = await guest_pool.call(operation, partial(inspect_disks, uuid=uuid, owner=owner))
@@ -38,7 +38,7 @@ async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = ""
 
 
 def _qemu_io(connect: Any, /, *, uuid: str, owner: str, node: str, command: str) -> None:
-    """Run a qemu-io command on the guest's disk device, the only writer that QEMU permits."""
+    """Run a qemu-io command through the guest's disk device, since QEMU permits no other writer."""
     domain = require_managed(connect, uuid, owner)
     for block in qmp_command(domain, "query-block"):
         if block.get("inserted", {}).get("node-name") == node:

@@ -1,8 +1,8 @@
-"""Creates and monitors the scratch files that preserve blocks overwritten during a read.
+"""Creates and monitors the scratch files of a pull-mode backup job.
 
-While a checkpoint is being read, QEMU copies each block to a scratch file before the guest
-overwrites the block. The guest's write fails if that copy fails, so the read session is ended
-before space runs out.
+The job exports a running guest's disks as they were when the job began. To preserve that content,
+QEMU copies each block to a scratch file before the guest overwrites the block. The guest's write
+fails if that copy fails, so the job is ended before space runs out.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.model.errors import BlixardError, Code
 
 FREE_BYTES_MIN = 1 << 30
-"""The space that must stay free, capped at a quarter of the file system's size.
+"""The reserve: the space that must stay free, capped at a quarter of the file system's size.
 
 The scratch files are usually on the root file system, which the system journal and the Raft log
 need too.

@@ -49,6 +49,7 @@ _log = structlog.get_logger(__name__)
 class CheckpointExports:
     """Takes checkpoints, and keeps their bitmaps valid across other operations on a domain.
 
+    :param serial: the locks that serialize the calls for each domain.
     :param tpm_file: returns the path of a domain's TPM state, given its uuid.
     """
 
@@ -134,8 +135,8 @@ class CheckpointExports:
         """Drop all checkpoint bitmaps, because they do not record a revert's changes.
 
         The root disk's bitmaps are dropped first, because a volume's bitmap is used only if the
-        root disk has a bitmap of the same name. An interruption therefore leaves no stale bitmap in
-        use.
+        root disk has a bitmap of the same name. If this method is interrupted, the remaining
+        bitmaps of the volumes are therefore ignored.
         """
         query = partial(bitmaps.files_in_snapshot, uuid=uuid, owner=self._owner, snapshot=snapshot)
         reverted_paths = await self._guest_pool.call(
@@ -158,7 +159,7 @@ class CheckpointExports:
             await self._jobs.reader_lock.end(uuid, reason)
 
     async def before_volume_change(self, domain: Domain, *, running: bool) -> None:
-        """End the domain's read session if `domain` has different volumes than the session.
+        """End the domain's read session if it exports other volumes than `domain` specifies.
 
         :param running: True to end only a session of a running guest, False to end only a session
             of a stopped domain.

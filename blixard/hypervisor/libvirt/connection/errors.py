@@ -54,9 +54,9 @@ _GENERAL_CODES = {
 }
 
 _EXHAUSTION_ERRORS = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
-# QEMU reports why it could not start only as text, so these texts are matched. They are always in
-# English, because libvirt starts QEMU in the C locale. libvirt's own errors are localized, but
-# carry the errno.
+# When QEMU fails to start, the cause is available only as message text, so the strerror texts are
+# matched. QEMU's messages are always in English, because libvirt starts QEMU in the C locale.
+# libvirt's own errors are localized, but carry the errno.
 _EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
 _LOCK_ERROR_TEXT = "Is another process using the image"

@@ -182,8 +182,9 @@ class Connection:
     async def _connect(self) -> ConnectionHandle:
         """Open a connection and subscribe to its events. Raises libvirtError.
 
-        There is no timeout: libvirtd may accept and then hang, and the attempt ends when libvirtd
-        recovers or exits. If the caller is cancelled, a connection that opens later is closed.
+        This method has no timeout. If libvirtd accepts the connection and then hangs, the method
+        waits until libvirtd recovers or exits. If the caller is cancelled, a connection that opens
+        later is closed.
         """
         if self._loop is None or self._connect_thread is None:
             raise self._unavailable_error("is not open")
@@ -230,9 +231,9 @@ def _open_connection(
         callback_ids = tuple(
             connect.domainEventRegisterAny(None, event, callback, (loop, handler))
             for event, callback, handler in (
-                # Changes are detected through lifecycle and metadata events. Device and memory
-                # events are not used, because libvirt does not send them when a change affects the
-                # persistent definition but not the running guest.
+                # Definition changes are detected through lifecycle and metadata events. Device and
+                # memory events are not used, because libvirt does not send them when a change
+                # affects the persistent definition but not the running guest.
                 (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _on_lifecycle_event, (on_change, on_run)),
                 (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _on_domain_event, on_change),
                 # Guest agent and balloon events have extra arguments, such as a state or a size,

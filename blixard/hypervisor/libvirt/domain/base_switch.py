@@ -3,8 +3,8 @@
 A streamed base image is read over NBD while the node is still fetching the image. For an active
 guest, libvirt's block copy writes the overlay's data to a new overlay that is backed by the local
 file. The guest then *pivots* to that copy. The guest is paused from before the pivot until the
-switch is committed (see `blixard.hypervisor.host.streaming_disk`). Both files are equal during that
-pause, so a crash at any point loses no write.
+switch is committed (see `blixard.hypervisor.host.streaming_disk`). The old and the new overlay have
+equal content during that pause, so a crash at any point loses no write.
 
 Every function blocks and may raise libvirtError or OSError.
 """
@@ -107,7 +107,7 @@ class BaseSwitch:
         return has_pivoted
 
     def undo(self, connect: Any) -> None:
-        """Return a guest that has not pivoted to its state before the copy."""
+        """Cancel and discard the copy, and undo the switch's pause. Only valid before the pivot."""
         self._cancel_copy(connect)
         streaming_disk.discard_copy(self._files)
         self._resume(connect)

@@ -33,7 +33,7 @@ _RESUME = b"resume"
 
 
 class MoveState(NamedTuple):
-    """How far a move has come. `progress` is (bytes done, total) while a copy is running."""
+    """The state of a disk move. `progress` is (bytes done, total) while a copy is running."""
 
     is_open: bool = False
     has_pivoted: bool = False
@@ -103,8 +103,8 @@ def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
     if domain is not None and domain.isActive():
         if files.move_note.read_bytes() == _RESUME:
             lifecycle.resume(connect, uuid=uuid, owner=owner)
-            # Clear the request to resume, so that a repeated call does not undo a later, unrelated
-            # pause.
+            # The note file records that the guest must be resumed. Empty it, so that a repeated
+            # call does not undo a later, unrelated pause.
             write_private(files.move_note, b"")
         refresh_security_profile(domain, files)
     files.move_note.unlink()
@@ -116,7 +116,8 @@ def refresh_security_profile(domain: Any, files: VmFiles) -> None:
     At a pivot, libvirt writes the profile while the definition still names the old files. QEMU can
     keep using the new files, which are already open. However, the profile would keep QEMU from
     reopening them, which a migration requires. libvirt has no call that rewrites a profile, but
-    rewrites the profile when a block copy is cancelled.
+    does rewrite it when a block copy is cancelled. This function therefore starts a throwaway copy
+    and cancels it.
     """
 
     def cancel_copy() -> None:

@@ -1,7 +1,7 @@
 """Hot-plugs volumes and changes CD-ROM media in a running guest.
 
-Every function blocks and may raise libvirtError. The parameter ``running`` is a virDomain. The
-parameter ``domain`` is also a virDomain if it is annotated as ``Any``.
+Every function blocks and may raise libvirtError. Parameters of type ``Any`` are virDomain objects.
+A `Domain` is Blixard's description of the desired configuration.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
         if disk.path not in attached:
             _attach(running, disk, cache, domain.io_limits)
     unreleased += _change_disc(running, domain.cdrom)
-    # If the running guest lacks the second CD-ROM drive, which holds the disc with drivers, the
-    # guest gets that drive at its next start.
+    # The driver disc needs a second CD-ROM drive. A guest that was started without that drive gets
+    # the drive and the disc at its next start.
     if disks_xml.has_drive(root, disks_xml.DRIVERS):
         unreleased += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
     if unreleased:

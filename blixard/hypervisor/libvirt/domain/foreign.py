@@ -1,7 +1,8 @@
 """Inspects foreign domains and checks whether their disks can be adopted.
 
-A foreign domain is a domain that this backend does not manage. An orphaned domain, which Blixard
-defined for a VM that no longer exists, counts as foreign.
+A foreign domain is a domain that this backend does not manage. Adoption creates a Blixard VM from a
+copy of such a domain. An *orphaned* domain also counts as foreign: Blixard defined it, but the
+cluster state no longer has a record of its VM.
 
 Only `discard` changes a domain. If a function takes a ``virConnect``, it blocks and may raise
 libvirtError. XML reference: https://libvirt.org/formatdomain.html

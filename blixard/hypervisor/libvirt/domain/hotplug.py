@@ -25,10 +25,10 @@ from blixard.model.errors import BlixardError, Code
 def update(
     connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: CacheMode
 ) -> None:
-    """Apply all hot-pluggable changes, then record the revision in the running guest's metadata.
+    """Apply all hot-pluggable changes, then record `domain.revision` in the live metadata.
 
-    If the guest does not release a device, the other changes are still applied. The revision is
-    recorded last, so that after a crash all changes are checked again.
+    If the guest does not release a device that is being unplugged, the other changes are still
+    applied. The revision is recorded last, so that after a crash all changes are checked again.
     """
     running = require_managed(connect, domain.uuid, owner)
     if not running.isActive():

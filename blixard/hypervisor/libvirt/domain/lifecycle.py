@@ -74,7 +74,7 @@ def define(
 
     libvirt validates the XML against its schema.
 
-    :param network: the libvirt network behind ``nat``.
+    :param network: the name of the libvirt network that implements Blixard's ``nat`` network.
     :param source_xml: a migrated domain's definition on the source, whose PCI addresses are kept.
 
     Raises FAILED_PRECONDITION if the host does not have the firmware.
@@ -97,8 +97,9 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
     state, _ = domain_state(*domain.state())
     if state is DomainState.PAUSED:
         _resume_if_paused(domain)
-        # libvirt reports a killed QEMU as paused until it has noticed the exit. A migration that
-        # took this call for a success would end with a guest that nothing restarts.
+        # libvirt reports a killed QEMU as paused until it has noticed the exit. So check the state
+        # again. Otherwise a migration, which resumes the guest with this call, would succeed with a
+        # dead guest that nothing restarts.
         if _is_in_state(domain, DomainState.FAILED):
             raise BlixardError(
                 Code.UNAVAILABLE, "the guest's process exited while it was being resumed"
@@ -219,8 +220,9 @@ def undefine(
 ) -> None:
     """Force off and undefine the domain if it exists, and remove its DHCP reservations.
 
-    :param network: the libvirt network behind ``nat``.
-    :param macs: the MAC addresses to release if the domain is already gone, as after a migration.
+    :param network: the name of the libvirt network that implements Blixard's ``nat`` network.
+    :param macs: the MAC addresses whose reservations are removed if the domain is already gone, as
+        after a migration. For an existing domain, the addresses come from its mark.
 
     Raises FAILED_PRECONDITION if the domain is not managed or uses another directory.
     """

@@ -18,6 +18,7 @@ def is_saved(domain: Any) -> bool:
     """Return whether a stopped domain has a managed save. Blocks; may raise libvirtError.
 
     This function asks libvirt and also looks for the save file. If the file was copied from another
-    host, libvirt resumes the guest from it, but does not report it until libvirtd has restarted.
+    host, libvirt resumes the guest from it, but `hasManagedSaveImage` stays false until libvirtd
+    has restarted.
     """
     return bool(domain.hasManagedSaveImage()) or save_path(domain.name(), SAVE_DIRECTORY).exists()

@@ -38,7 +38,8 @@ def write_variables(domain: Any) -> None:
             start_address + len(content), count, libvirt.VIR_MEMORY_PHYSICAL
         )
     if Path(variables).read_bytes() != content:
-        # Write in place: QEMU has the file open, and continues with the same content.
+        # Write in place, because QEMU has the file open. The write is safe, because QEMU holds the
+        # same content in memory.
         with closing_fd(os.open(variables, os.O_WRONLY | os.O_CLOEXEC)) as fd:
             os.pwrite(fd, content, 0)
             os.fsync(fd)

@@ -182,7 +182,8 @@ def _macs(*definitions: Definition | None) -> tuple[str, ...]:
 def disk_size(definition: Definition) -> int | None:
     """Return the root disk's virtual size; None if the file is missing or not an image.
 
-    The size is read from the file, which QEMU updates before it reports a resize.
+    The size is read from the file, which is current even for a running guest: QEMU updates the
+    header before it reports a resize as complete.
     """
     try:
         header = read_header(Path(definition.disk_path)) if definition.disk_path else None
@@ -194,8 +195,8 @@ def disk_size(definition: Definition) -> int | None:
 def _disk_errors(domain: Any) -> str:
     """Describe the guest's disk errors, which requires a query to QEMU.
 
-    An incoming guest is skipped: libvirt would block the query for 30 s, and the guest cannot have
-    had errors yet.
+    A guest that is still migrating to this host is skipped: libvirt would block the query for 30 s,
+    and the guest cannot have had errors yet.
     """
     state, reason = domain.state()
     if (state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS) or is_qemu_busy(
@@ -225,7 +226,7 @@ def _query_optional(domain: Any, description: str, query: Callable[[], T], defau
 
 
 def qemu_pid_by_name(name: str, uuid: str) -> int | None:
-    """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
+    """Return the pid of a domain's QEMU process, from libvirt's pid file; None if unknown."""
     try:
         pid = int((RUNTIME_DIRECTORY / f"{name}.pid").read_text())
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
