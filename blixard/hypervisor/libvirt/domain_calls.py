@@ -47,7 +47,7 @@ class DomainCalls:
         await self.client.serial.run(domain.uuid, self.define_unlocked(domain))
 
     async def define_unlocked(self, domain: Domain, source_xml: str = "") -> None:
-        """Define a domain without taking its lock.
+        """Define a domain without taking the per-domain lock (`client.serial`).
 
         :param source_xml: the domain's definition on the source of an offline migration.
         """
@@ -141,8 +141,8 @@ def _can_use_direct_io(domain: Domain) -> bool:
     overlay, base = Path(domain.overlay.path), Path(domain.overlay.base_path)
     if not domain.overlay.is_streamed:
         return supports_direct_io(overlay, base, *existing)
-    # The base image is still being fetched, so its file does not exist yet. The guest will later
-    # switch to that file without changing its cache mode, so test a temporary file on the same file
-    # system.
+    # The base image is still being fetched, so its file does not exist yet. The guest reads the
+    # image over NBD for now, and keeps its cache mode when it switches to the file. Therefore test
+    # a temporary file on the file system that will hold the image.
     with tempfile.TemporaryFile(dir=next(filter(Path.exists, base.parents))) as probe:
         return supports_direct_io(overlay, Path(f"/proc/self/fd/{probe.fileno()}"), *existing)

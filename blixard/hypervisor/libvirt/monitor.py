@@ -164,9 +164,9 @@ class DomainMonitor:
             self._clock_sync.on_running(uuid, restored=restored)
 
     def on_unfenced(self, uuid: str) -> None:
-        """Handle a guest that the guard (the self-fencing service) has thawed.
+        """Handle a guest that runs again after self-fencing had stopped its QEMU with SIGSTOP.
 
-        libvirt sends no event for the thaw.
+        libvirt sends no event when the process continues.
         """
         self._clock_sync.on_running(uuid, restored=True)
         self._agent_watch.wake(uuid)

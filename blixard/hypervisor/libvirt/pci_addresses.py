@@ -88,8 +88,8 @@ def assign_root_port(nic: Element, domain: Element) -> bool:
     """Assign the first free root port to a conventional PCI NIC that has no address.
 
     Returns whether a port was assigned. Without an address, libvirt would put the NIC on a PCI
-    bridge. Addresses on a bridge are not preserved, and hot-plugging fails in a guest that has no
-    bridge. No I/O.
+    bridge. This module does not preserve addresses on a bridge, and hot-plugging fails in a guest
+    that has no bridge. No I/O.
     """
     model = nic.find("model")
     if (

@@ -1,7 +1,8 @@
 """Implements the libvirt backend's calls for a root disk whose base image is streamed.
 
 A VM *streams* its base image if the guest reads the image over NBD while the node is still fetching
-the image.
+the image. Once the image is complete, a running guest's root disk is copied to a new overlay that
+is backed by the local image file, and the guest switches to that copy.
 """
 
 from __future__ import annotations

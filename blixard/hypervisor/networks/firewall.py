@@ -39,9 +39,10 @@ def ensure_table(
     nodes: Collection[IPv4Address | IPv6Address],
     nat_bridge: str,
 ) -> None:
-    """Replace the table atomically, unless the table is current. Blocks.
+    """Replace the table atomically, unless it already has the desired rules. Blocks.
 
-    The packets of other VNIs are left alone, so the host can have VXLAN devices of its own.
+    Only the VNIs of `networks` are filtered, so the host can also have VXLAN devices that Blixard
+    does not manage.
     """
     vnis = [network.vni for network in networks]
     ours = f"udp dport {VXLAN_PORT} @th,96,24 {{ {', '.join(map(str, sorted(vnis)))} }}"

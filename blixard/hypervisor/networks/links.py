@@ -10,7 +10,8 @@ has one more port:
 - Trunk: ``bxaNUMBER``, whose veth peer ``bxuNUMBER`` is a port of the host's bridge.
 - VLAN: the 802.1Q device ``bxvNUMBER`` on top of such a veth pair.
 
-The host's bridge gains one port. The bridge's settings and its other ports are never changed.
+The *host's bridge* is the existing bridge that the spec of a VLAN or trunk network names. Each such
+network adds one port to that bridge, and never changes the bridge's settings or other ports.
 
 The last step in setting up a device is to set its alias (ifalias). A device without the expected
 alias is therefore incomplete or outdated, and is replaced.
@@ -83,12 +84,12 @@ def connect_vxlan(record: NetworkRecord, own: Address | None, peers: Collection[
     """Attach the tunnel device to the network's bridge, and send broadcasts to `peers`.
 
     The device learns where each MAC address is. QEMU announces a guest after a live migration, so
-    the guest's traffic follows without waiting for the cluster state.
+    the guest's traffic follows to the new host without waiting for an update of the cluster state.
     """
     device, bridge = f"bxv{record.number}", bridge_name(record.number)
     version = 4 if own is None else own.version
-    # Behind one-to-one NAT, no interface has the host's cluster address. The tunnel then uses the
-    # wildcard address.
+    # Behind one-to-one NAT, no interface has the address `own`, at which the other hosts reach this
+    # host. The tunnel then uses the wildcard address.
     uplinks = [] if own is None else query("ip", "address", "show", "to", str(own))
     local = str(own) if uplinks else {4: "0.0.0.0", 6: "::"}[version]  # noqa: S104
     alias, link = f"{_alias(record)} from {local}", _link(device)

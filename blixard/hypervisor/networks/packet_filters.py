@@ -62,7 +62,7 @@ def to_host(subnet: str) -> str:
 
 
 def from_host(subnet: str) -> str:
-    """Return the filter for frames from the host to guests: only ARP and replies pass."""
+    """Return the filter for frames from the host to guests: only ARP and DHCP/DNS replies pass."""
     if not subnet:
         return _program((), _PASS)
     from_address = _Match(_IP_SOURCE, 4, int(IPv4Address(hosts_address(subnet))))

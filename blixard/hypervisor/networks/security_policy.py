@@ -33,9 +33,10 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     :param nics: the filtered interfaces on all nodes, by MAC address. The interfaces of other
         nodes' VMs are included, because a guest can still run on this host after its VM has failed
         over to another node.
-    :param labelled: for each tenant and label that a rule names, the MAC addresses of the VMs.
+    :param labelled: for each tenant and label that a rule names, the MAC addresses of that tenant's
+        VMs with that label.
     :param filtered_vms: the UUIDs of the VMs that are in groups.
-    :param local_vms: the part of `filtered_vms` that is on this node, or migrates to this node.
+    :param local_vms: those of `filtered_vms` that are on this node or are migrating to it.
     """
 
     nics: Mapping[str, FilteredNic] = {}
@@ -65,16 +66,17 @@ class Enforcer:
     ) -> None:
         """Read the policy from `read` from now on. `read` is called from any thread.
 
-        :param export_path: receives a copy of the filters, for the host's firewall to include.
+        :param export_path: the file to which a copy of the filters is written. The host's firewall
+            configuration can include that file, so that a reload keeps the filters.
         :param has_vm: returns whether the cluster state has a VM with the given UUID.
         """
         self.policy, self._export_path, self.has_vm = read, export_path, has_vm
 
     def confirm(self) -> None:
-        """Note that a quorum has confirmed the state from which the policy is derived.
+        """Record that a quorum has confirmed that this node's copy of the cluster state is current.
 
         A daemon can start with an old or empty state. Until this call, the filters that an earlier
-        process has left are therefore not replaced.
+        daemon process has left are therefore not replaced.
         """
         self._is_confirmed = True
 

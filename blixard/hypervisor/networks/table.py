@@ -42,7 +42,8 @@ class ClusterNetwork(msgspec.Struct, frozen=True, kw_only=True):
 class ClusterNetworks(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster networks as one node sees them.
 
-    :param last_number: the highest network number that the node's state has seen.
+    :param last_number: the number of the newest network whose creation this node has applied, even
+        if that network was deleted since. Networks are numbered in the order of their creation.
     :param own_host: the address or name at which the other nodes reach this host.
     :param trusted_hosts: the addresses or names of the hosts that may send VXLAN packets.
     """

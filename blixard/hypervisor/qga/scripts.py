@@ -84,8 +84,9 @@ else echo parent; exit 1
 fi
 """
 
-# $1: the work directory with the archive, $2: the target directory. Existing directories keep their
-# owners and permissions, which tar would change. The first walk only checks for conflicts.
+# $1: the work directory with the archive, $2: the target directory. The archive is extracted in the
+# work directory and then moved into place, because tar would change the owners and permissions of
+# existing directories. The first walk only checks for conflicts.
 UNPACK = r"""
 walk() {
     for from in "$2"/* "$2"/.[!.]* "$2"/..?*; do
@@ -130,8 +131,8 @@ exit 1
 """
 
 # $1: the work directory for the archive, $2: the directory to pack. GNU tar exits with 1 if a file,
-# such as a log, changed while being read. Error output is truncated, because the agent sends it in
-# one message.
+# such as a log, changed while being read; the script treats that as success. Error output is
+# truncated, because the agent sends it in one message.
 PACK = r"""
 tar -c -f "$1/archive" -C "$2" . 2>"$1/errors" && exit 0
 [ $? = 1 ] && tar --version 2>/dev/null | grep -q GNU && exit 0

@@ -30,7 +30,7 @@ PIECE_BYTES = 48 * 1024
 """The number of a file's bytes in one message. Base64 makes the message a third larger."""
 
 THAW_SECONDS = 30.0
-"""How long a command waits while the guest's file systems are frozen, as for a checkpoint."""
+"""How long a command waits while the guest's file systems are frozen, such as for a backup."""
 _FROZEN_TEXT = "the agent is in frozen state"
 
 
@@ -70,7 +70,7 @@ class AgentRefusedError(BlixardError):
 
 
 async def retry_while_frozen(call: Callable[[], Awaitable[T]]) -> T:
-    """Call `call`, retrying while the guest is frozen, because a frozen agent rejects commands."""
+    """Call `call`, retrying while the agent rejects commands during a file system freeze."""
     now = asyncio.get_running_loop().time
     deadline = now() + THAW_SECONDS
     while True:

@@ -1,4 +1,4 @@
-"""Loads a policy into the host's nftables ruleset.
+"""Loads the rules of security groups into the host's nftables ruleset.
 
 While a host has a VM that is in a security group, every tap device of libvirt is blocked until this
 module has determined whether the device must be filtered. A guest therefore cannot run unfiltered,
@@ -110,7 +110,7 @@ class NftablesEnforcer(Enforcer):
                 loop.remove_reader(events)
 
     def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
-        """Disconnect the filtered guests that have no VM record, and return their devices.
+        """Disconnect filtered guests whose VM is not in the cluster state; return their devices.
 
         Such a guest can exist after an older cluster state was restored. The guest's rules are then
         unknown.
@@ -129,9 +129,10 @@ class NftablesEnforcer(Enforcer):
     def _classify(
         self, policy: Policy, taps: Mapping[int, Tap]
     ) -> tuple[dict[int, FilteredNic], list[int], dict[int, str]]:
-        """Return the filtered devices, the unfiltered devices, and each `Tap.owner` to record.
+        """Return the devices to filter, the devices to leave unfiltered, and the devices' owners.
 
-        A device that is neither filtered nor unfiltered is blocked.
+        A device that is in neither of the first two results is blocked. An owner is the UUID of the
+        VM to which a filtered or blocked device belongs.
         """
         by_suffix = {mac[2:]: nic for mac, nic in policy.nics.items()}
         filtered, unfiltered, owners = {}, [], {}
@@ -168,8 +169,9 @@ class NftablesEnforcer(Enforcer):
             self._export(ruleset.script((), dict.fromkeys(filtered, RESUME_SECONDS)))
         self._filtered, self._resume_until = filtered, deadlines
         if (script := guard_script(unfiltered)) != self._guard_script:
-            # Open the session only after the program nft has succeeded, because libnftables
-            # terminates the calling process if netlink is unavailable.
+            # libnftables, which `NftSession` uses, terminates the calling process if netlink is
+            # unavailable. The session is therefore opened only here, after the program nft has
+            # shown that netlink works.
             self._guard = self._guard or NftSession()
             self._guard.run(script)
             self._guard_script = script

@@ -1,9 +1,10 @@
-"""Translates a policy into nftables commands for the bridge family. Pure.
+"""Translates security groups into nftables commands for the bridge family. Pure.
 
 A frame passes these chains, once as ``egress`` from a guest and once as ``ingress`` to a guest:
 
-1. The base chain, which stops spoofing, and passes ARP, DHCP and neighbour discovery.
-2. A ``profile`` chain, which all VMs with the same groups share.
+1. The base chain, which selects the ``profile`` chain for the guest's tap device.
+2. The ``profile`` chain, which all VMs with the same groups share. It starts with fixed rules that
+   stop spoofing, and that pass ARP, DHCP and neighbour discovery.
 3. The tenant's ``known`` chain, which accepts the replies of recorded connections.
 4. The ``group`` chains. A matching rule leads to the tenant's ``allow`` chain, which records the
    connection. Only replies skip these chains. Every packet from the side that opened a connection
@@ -220,8 +221,9 @@ class Ruleset:
         """Add the chains that record a tenant's connections, and that accept the replies.
 
         A connection starts in the set ``recent``, from which it soon expires. A TCP connection
-        moves to ``established`` only on a reply that a SYN flood cannot cause, and moves back when
-        either side closes the connection.
+        moves to ``established`` on a reply with data (PSH), or on the SYN-ACK for a connection that
+        the guest opened. A SYN flood against the guest causes neither. The connection moves back
+        when either side closes it.
         """
         known, allow, resume = [f"{_SYN} return"], [], []
         opposite = _INGRESS if way is _EGRESS else _EGRESS

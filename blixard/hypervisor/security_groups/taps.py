@@ -30,7 +30,8 @@ class Tap(NamedTuple):
 def list_taps() -> dict[int, Tap]:
     """Return the tap devices on bridges, by interface index. The kernel does not reuse an index.
 
-    libvirt sets a device's address before it adds the device to a bridge.
+    The listed MAC addresses are final, because libvirt sets a device's address before it adds the
+    device to a bridge.
     """
     return {
         link["ifindex"]: _read_tap(link)

@@ -15,7 +15,7 @@ KIB_PER_MIB = 1024
 def resize(running: Any, live: Definition, domain: Domain) -> None:
     """Set a running guest's vCPUs and memory, within the limits that it booted with.
 
-    vCPUs are only added, because removal needs the guest's cooperation and libvirt waits for it.
+    vCPUs are never removed, because libvirt would wait for the guest to release them.
     The balloon target is set even if the current size is right, because the balloon may still be
     moving toward an earlier target.
 

@@ -2,11 +2,11 @@
 
 A shared pool is a storage pool that several hosts have mounted, for example over NFS.
 
-libvirt normally makes QEMU's user the owner of a disk at a start, and makes root the owner again
-when the guest ends. After a migration or a failover, the guest ends on the old host while the VM
-runs on the new host. If the old host changed the owner then, QEMU on the new host would lose access
-to the disk. Shared disks are therefore exempt from these ownership changes, and always belong to
-QEMU's user.
+libvirt normally makes QEMU's user the owner of a disk when QEMU starts, and makes root the owner
+again when QEMU exits. After a migration or a failover, QEMU exits on the old host while the guest
+is already running on the new host. If the old host changed the owner then, QEMU on the new host
+would lose access to the disk. Shared disks are therefore exempt from these ownership changes, and
+always belong to QEMU's user.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
 def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
     """Make QEMU's user the owner of the `paths` that are in shared pools.
 
-    Only the VM's node may call this function.
+    Call this function only on the host to which the VM is assigned.
     """
     if shared := list(filter(is_shared, paths)):
         uid, gid = process_owner(connect)

@@ -60,7 +60,7 @@ def domain_state(state: int, reason: int) -> tuple[DomainState, str]:
     """Return the state and its reason, which may be empty.
 
     A restart of libvirtd loses the reason of a domain that was already off, so a failed domain then
-    appears as stopped. The caller must remember the earlier state.
+    appears as stopped. To keep reporting the failure, the caller must remember the earlier state.
     """
     if state == libvirt.VIR_DOMAIN_SHUTOFF:
         if reason in _FAILURE_REASONS:

@@ -1,7 +1,9 @@
 """Manages guests' TPM state in libvirt's swtpm directory. Every function blocks.
 
-libvirt 9.0 has no call to read or set the state, and no option for another location. State that
-arrives with a VM stays in the VM's directory (``VmFiles.tpm_state``) until the domain is defined.
+libvirt 9.0 has no call to read or set the state, and no option for another location. State from
+elsewhere, such as from an offline migration, is first stored in the domain's directory
+(``VmFiles.tpm_state``). `prepare` moves that file to libvirt's directory when the domain is
+defined.
 """
 
 from __future__ import annotations
@@ -29,8 +31,8 @@ def state_path(uuid: str, state_directory: Path) -> Path:
 def prepare(domain: Domain, state_directory: Path) -> None:
     """Move TPM state that arrived with a domain to libvirt's directory.
 
-    libvirt gives the file to swtpm's user at each start. Raises FAILED_PRECONDITION if the host
-    cannot emulate a TPM.
+    The file's owner is not set here, because libvirt makes swtpm's user the owner at each start.
+    Raises FAILED_PRECONDITION if the host cannot emulate a TPM.
     """
     if not domain.tpm:
         return

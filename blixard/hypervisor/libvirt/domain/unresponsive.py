@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 MONITOR_SECONDS = 10.0
 """QEMU is suspected of hanging once libvirt reports the domain as busy for this long."""
 CONFIRM_SECONDS = 2.0
-"""How much longer a suspected domain must be busy at every poll before QEMU counts as hung.
+"""How long a suspected QEMU is polled. It counts as hung if every poll finds the domain busy.
 
 `MONITOR_SECONDS` is not enough during a migration, because libvirt then reports the time since the
 migration began, and not the time since the pending command was sent.

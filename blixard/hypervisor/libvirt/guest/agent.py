@@ -45,7 +45,7 @@ from blixard.model.errors import BlixardError, Code
 T = TypeVar("T")
 
 REPLY_TIMEOUT_SECONDS = 10
-"""Timeout for one agent reply. Programs that the agent has started are not limited by it."""
+"""Timeout for one agent reply. A program that the agent has started may run for longer."""
 
 ADDRESSES_TIMEOUT_SECONDS = 5
 CONCURRENT_CALLS_MAX = 6
@@ -107,7 +107,8 @@ def rejection_message(error: libvirt.libvirtError, command: str) -> str | None:
 class AgentLimiter:
     """Limits concurrent agent calls: a few in total, and one per guest.
 
-    libvirt would also queue the calls for one guest, but each would occupy a libvirtd worker.
+    Without the per-guest limit, libvirt would queue a guest's calls itself, and each queued call
+    would occupy a libvirtd worker.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,8 @@
 """Tracks the state of each guest's agent in background tasks.
 
-Observing a domain must never wait for its guest, so observations use the state cached here. libvirt
-sends an event when an agent connects or disconnects, but not when an address changes, so connected
-agents are polled.
+Reading a domain's status must never wait for its guest, so the agent's state is read from this
+cache. libvirt sends an event when an agent connects or disconnects, but not when an address
+changes, so connected agents are polled.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError
 
 POLL_SECONDS_MIN = 1.0
-"""The minimum interval between two polls.
+"""The initial value of the minimum interval between two polls.
 
-The interval doubles each time the agent's state changes, and is reset after a minute without
+The minimum doubles each time the agent's state changes, and is reset after a minute without
 activity. This keeps a flapping agent from causing a stream of changes, each of which would be
 written to the Raft log.
 """

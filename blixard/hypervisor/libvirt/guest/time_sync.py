@@ -48,9 +48,10 @@ class GuestClockSync:
     def on_running(self, uuid: str, *, restored: bool) -> None:
         """Start a correction if the guest now runs after a pause or a restore.
 
-        :param restored: the guest was restored from saved memory. libvirt also reports a normal
-            boot as a resume, so a guest that was neither restored nor paused has just booted. Such
-            a guest reads the time from its hardware clock and needs no correction.
+        This method is also called for a normal boot, because libvirt reports a boot as a resume. A
+        booting guest reads the time from its hardware clock and needs no correction.
+
+        :param restored: the guest was restored from saved memory.
         """
         if not (restored or uuid in self._paused_uuids):
             return

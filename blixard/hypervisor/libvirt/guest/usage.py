@@ -1,7 +1,7 @@
-"""Reads the usage of guests from the kernel's accounting of their QEMU processes.
+"""Reads guests' resource usage from the kernel's accounting of their QEMU processes.
 
-libvirt's statistics ask QEMU, and would wait for a hung guest; see
-docs/development/decisions/090-usage-history.md. Source for the files: proc(5).
+libvirt's statistics are not used, because libvirt queries QEMU for them and waits if QEMU hangs.
+See docs/development/decisions/090-usage-history.md. Source for the files: proc(5).
 """
 
 from __future__ import annotations
@@ -49,8 +49,9 @@ class GuestProcesses:
     def update(self, observation: Observation, tap_devices: tuple[str, ...]) -> None:
         """Record the process of a domain that was just observed.
 
-        An inactive domain keeps its entry, because observations can finish out of order. The entry
-        is harmless, since `read_usage_counters` skips a process that has exited.
+        The entry of an inactive domain is not removed: observations can finish out of order, so the
+        domain may already be running again. A stale entry is harmless, since `read_usage_counters`
+        skips a process that has exited.
         """
         if observation.pid is None:
             return
@@ -130,7 +131,7 @@ def _file_access_as(owner: os.stat_result) -> Iterator[None]:
 
     Linux shows /proc/PID/io to the user of the process, and to holders of CAP_SYS_PTRACE. That
     capability would open the memory of every process to the daemon, so the daemon's systemd unit
-    does not grant the capability.
+    does not grant the capability. The thread therefore reads the file as the process's user.
     """
     was_dumpable = _libc.prctl(_PR_GET_DUMPABLE, 0, 0, 0, 0) == 1
     group = _libc.setfsgid(owner.st_gid)

@@ -1,7 +1,7 @@
 """Detects whether KVM works by running a tiny guest.
 
-The existence of /dev/kvm, or even of a vCPU, proves nothing: on some nested hosts, guests spin
-forever.
+It is not enough that /dev/kvm exists, or even that a vCPU can be created: on some hosts that are
+themselves VMs, KVM guests start but never make progress.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ def cpu_flags() -> frozenset[str]:
 async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS) -> Accelerator:
     """Return KVM if a test guest runs on it, and otherwise TCG.
 
-    On some hosts that are themselves VMs, KVM is fifty times slower than TCG. Such a host therefore
-    runs a test guest on each accelerator concurrently, and rejects KVM if it is much slower. A
-    physical host skips the comparison, because KVM would be slower on such a host only by chance,
-    for example under load while the host boots.
+    On some hosts that are themselves VMs, KVM is fifty times slower than TCG. Every virtual host
+    therefore runs a test guest on each accelerator concurrently, and rejects KVM if it is much
+    slower. A physical host skips the comparison, because KVM would be slower there only by
+    chance, for example under load while the host boots.
 
     :param timeout_seconds: the time limit for each guest on a virtual host.
 

@@ -17,7 +17,8 @@ from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
 async def copy_into_overlay(socket: Path, export: str, since: str) -> None:
     """Make a running QEMU copy the changed blocks of a disk into the disk's overlay.
 
-    QEMU skips each block that the guest has written to the overlay meanwhile.
+    The overlay is exported over NBD. A cache request for a block makes QEMU copy that block from
+    the backing file. QEMU skips each block that the guest has written to the overlay meanwhile.
     """
     client = NbdClient(await asyncio.to_thread(nbd.connect_unix, socket), export)
     try:

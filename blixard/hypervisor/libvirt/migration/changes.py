@@ -1,7 +1,9 @@
 """Implements `blixard.hypervisor.contract.changes` for the libvirt backend.
 
-The changes of a running guest are in overlays: see `blixard.hypervisor.libvirt.migration.overlays`.
-The changes of a stopped domain are copied to files that are sent in place of its disks.
+If a migration's target has a replica of the disks, only the blocks that changed since the replica's
+checkpoint are sent. For a running guest, these blocks are copied into temporary overlays: see
+`blixard.hypervisor.libvirt.migration.overlays`. For a stopped domain, they are copied to files that
+are sent in place of the disks.
 """
 
 from __future__ import annotations
@@ -206,7 +208,7 @@ class ChangesCalls:
 
 
 async def apply_received_changes(domain: Domain) -> None:
-    """Write the changes that an offline migration has brought to the domain's disks."""
+    """On the target of an offline migration, apply the received changed blocks to the disks."""
     files = VmFiles(Path(domain.directory))
     for path in map(Path, (domain.overlay.path, *(disk.path for disk in domain.disks))):
         if await asyncio.to_thread(files.changes(path).exists):

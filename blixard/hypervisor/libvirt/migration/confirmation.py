@@ -1,4 +1,4 @@
-"""Detects that libvirt has confirmed a live migration, before libvirt's call returns.
+"""Detects that libvirt has confirmed a live migration, before the migration call returns.
 
 The call returns only after the source's QEMU has exited, and QEMU exits only after the kernel has
 freed the guest's memory. If Blixard waited for the call to return, the guest would stay paused on
@@ -23,7 +23,7 @@ POLL_SECONDS = 0.003
 """Polling is cheap: the status file is on a tmpfs, and is polled only during the switchover."""
 
 _CONFIRMED = re.compile(rb"<job [^>]*async='migration out' phase='confirm3'")
-"""Matches the phase that libvirt enters once the target has confirmed the complete guest.
+"""Matches the phase that libvirt enters once the target reports that it has the complete guest.
 
 After a failure, the phase is confirm3_cancelled instead.
 """
@@ -32,7 +32,7 @@ After a failure, the phase is confirm3_cancelled instead.
 async def kill_when_confirmed(name: str, uuid: str) -> bool:
     """Wait until libvirt has confirmed the guest's migration, and then kill the guest's QEMU.
 
-    Call this during the switchover, and cancel the call if the migration ends in another way.
+    Call this during the switchover, and cancel this coroutine if the migration ends in another way.
 
     libvirt is about to end the process anyway. The kill guarantees that the guest never runs here
     again, even if libvirt crashes or fails in its last steps.

@@ -43,7 +43,8 @@ from blixard.model.errors import BlixardError, Code
 class IncomingMigrations:
     """Prepares this host for a domain, and receives the files that libvirt does not migrate.
 
-    :param define: defines a domain without taking its lock, given its definition on the source.
+    :param define: defines a domain on this host without taking the domain's lock. The second
+        argument is the domain's XML on the source.
     """
 
     client: LibvirtClient
@@ -252,7 +253,7 @@ class IncomingMigrations:
 
 
 async def _check_base_only(overlay: Overlay) -> bool:
-    """Only check the base image, because the overlay comes from the source."""
+    """Check the base image, but create no overlay, because the source sends the root disk."""
     await asyncio.to_thread(check_base, overlay)
     return False
 

@@ -43,12 +43,16 @@ def inspect_workload(connect: Any, /, *, uuid: str, owner: str) -> Workload:
 
 
 def apply(domain: Any, limits: QemuLimits) -> None:
-    """Set the limits. A rate that is set before the migration starts also applies to each disk."""
+    """Set the limits.
+
+    If the migration has not started yet, libvirt will also use the rate as the limit of each disk's
+    mirror job.
+    """
     if limits.assumed_bps is not None:
         # QEMU switches over once the remaining data is less than the downtime limit multiplied by
-        # the transfer rate that QEMU is told to assume. The product of the old limit and the new
-        # rate could be far too high, which would start the switchover early. Therefore lower the
-        # limit before changing the rate.
+        # the transfer rate that QEMU is told to assume. The two values are set by separate calls.
+        # In between, the product of the old limit and the new rate could be far too high, which
+        # would start the switchover early. Therefore lower the limit before changing the rate.
         domain.migrateSetMaxDowntime(NO_SWITCHOVER.downtime_ms, 0)
         qmp_command(domain, "migrate-set-parameters", **{_ASSUMED_RATE: limits.assumed_bps})
     domain.migrateSetMaxDowntime(limits.downtime_ms, 0)

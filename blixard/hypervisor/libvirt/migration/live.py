@@ -199,7 +199,7 @@ def finish_abort(connect: Any, /, *, uuid: str) -> None:
 
 
 def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
-    """Return whether the guest is still on this host; None while libvirt is still working.
+    """Return whether the guest is still here after a failed migration; None if not yet known.
 
     libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
     guest stays paused as if it were still migrating, and this function resumes the guest.
@@ -210,8 +210,9 @@ def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     try:
         if hang_reason := unresponsive_reason(domain):
             # libvirt removes a guest from the source only after the guest has paused and the target
-            # has confirmed the migration. The caller has closed the tunnel to the target, so a
-            # guest that is still running will stay here.
+            # has confirmed the migration. The caller has closed the tunnel that connects libvirtd
+            # to the target, so no confirmation can arrive, and a guest that is still running will
+            # stay here.
             if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
                 return True
             raise unresponsive_error(hang_reason)
@@ -237,8 +238,8 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> boo
     """Return whether an incoming guest is complete and not running.
 
     libvirt makes the domain persistent as the last step of a migration, so a persistent domain is
-    complete. With `persist`, also save everything that the guest needs to boot here if its process
-    exits.
+    complete. With `persist`, also write a paused guest's UEFI variables to their file, so that they
+    are not lost if QEMU exits before the guest resumes.
     """
     domain = find_managed(connect, uuid, owner)
     if domain is None:

@@ -36,8 +36,8 @@ _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 class DomainMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """The libvirt metadata of a domain, without its files.
 
-    :param definition: the source's XML. The target generates its own XML and keeps only the device
-        addresses.
+    :param definition: the source's XML. The target generates its own XML and copies only the PCI
+        addresses from this definition.
     :param snapshots: the XML of each snapshot, with parents before their children.
     :param current: the name of the current snapshot; '' for none.
     """
@@ -109,7 +109,7 @@ def decode_metadata(data: bytes) -> DomainMetadata:
 
 
 def transfer_names(root: Element, own_files: Iterable[Path]) -> dict[str, Path]:
-    """Return `own_files` and the domain's volumes, keyed by their names in a transfer.
+    """Return `own_files` and the domain's volumes, keyed by the names under which they are sent.
 
     Files in shared pools are omitted.
     """

@@ -43,8 +43,8 @@ class OfflineSender:
         """Send the files. Return False if the transfer was stopped.
 
         :param path: the socket that is tunnelled to the target.
-        :param commit: commits the migration, so that only the target has the domain. The transfer
-            cannot be stopped after that.
+        :param commit: called once the target has accepted the files. For an offline migration, it
+            undefines the domain on the source. The transfer cannot be stopped after that.
         """
         loop = asyncio.get_running_loop()
         started_at = loop.time()
@@ -102,7 +102,8 @@ class OfflineReceiver:
 
     :param path: the socket to listen on, in an existing directory.
     :param on_received: processes the received files.
-    :param on_connect: called when no further connection is expected.
+    :param on_connect: called once the last expected connection has been accepted. With
+        `expects_more`, the call comes only after that connection's transfer.
     :param expects_more: returns whether another transfer follows the given manifest. If omitted,
         there is only one transfer.
     """

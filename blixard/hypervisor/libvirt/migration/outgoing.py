@@ -40,7 +40,7 @@ from blixard.model.errors import BlixardError, Code
 T = TypeVar("T")
 
 RECLAIM_TIMEOUT_SECONDS = 120.0
-"""libvirt ends a migration with a lost peer well within this time."""
+"""If the target becomes unreachable, libvirt ends the migration well within this time."""
 _POLL_SECONDS = 0.2
 
 
@@ -230,7 +230,7 @@ class OutgoingMigrations:
 
 
 class _CombinedProgress:
-    """Adds the files that are sent before a live migration to the progress that libvirt reports."""
+    """Reports one total for a live migration and for the files that were sent ahead of it."""
 
     def __init__(self, on_progress: Callable[[MigrationProgress], None]) -> None:
         self._on_progress = on_progress

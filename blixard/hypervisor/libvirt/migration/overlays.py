@@ -69,9 +69,9 @@ def inspect(
 def create(
     connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks, checkpoint: str = ""
 ) -> None:
-    """Put each writable disk on an empty overlay with the same bitmaps.
+    """Put each writable disk on an empty overlay that has copies of the disk's dirty bitmaps.
 
-    :param checkpoint: the name of a checkpoint to take first; '' for none.
+    :param checkpoint: the name of a new dirty bitmap to add to each disk first; '' for none.
     """
     domain, files = require_managed(connect, uuid, owner), VmFiles(disks.directory)
     for disk in disks.writable if checkpoint else ():
@@ -79,8 +79,8 @@ def create(
         qmp_command(domain, "block-dirty-bitmap-add", node=disk.node, **bitmap)
     overlays = {disk.name: files.overlay(Path(disk.path)) for disk in disks.writable}
     domain.snapshotCreateXML(snapshot_xml(domain.XMLDesc(), overlays), _SNAPSHOT_FLAGS)
-    # Copy each bitmap's content to the overlay. libvirt migrates only the overlay's bitmaps, but
-    # creates them empty.
+    # Copy each bitmap's content to the overlay. libvirt has created empty bitmaps of the same names
+    # there, and migrates only the overlay's bitmaps.
     layered = {disk.name: disk for disk in inspect_disks(connect, uuid=uuid, owner=owner).disks}
     for disk in disks.writable:
         for name in filter(None, (*disk.bitmaps, checkpoint)):
@@ -172,7 +172,8 @@ def allow_writes(rules: Path, disk: str) -> None:
     """Remove the AppArmor rule that forbids a guest's QEMU to write to a backing file.
 
     libvirt generates that rule whenever it rewrites the profile. For a merge, libvirt appends a
-    rule that allows the writes and reloads the profile, but a denial overrides every other rule.
+    rule that allows the writes and reloads the profile, but the old rule would still win, because a
+    denial overrides every other rule.
     """
     with suppress(FileNotFoundError):  # the host does not use AppArmor
         lines, denial = rules.read_text().splitlines(True), f'deny "{Path(disk).resolve()}" w,'
@@ -212,8 +213,9 @@ def undefine_overlays(connect: Any, /, *, uuid: str, owner: str) -> None:
 def delete_rollback_points(connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks) -> bool:
     """Delete the rollback points of an active guest. Return False if the guest is paused.
 
-    A rollback point is an internal snapshot that preserved a replica's content while the migration
-    wrote to the replica's files.
+    If the target has a replica of a disk, a migration can write directly to the replica's file. A
+    rollback point is an internal snapshot that preserves the replica's earlier content in case that
+    migration fails.
     """
     domain = require_managed(connect, uuid, owner)
     if not _is_running(domain):

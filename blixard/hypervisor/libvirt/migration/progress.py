@@ -69,9 +69,9 @@ class QemuLimits(NamedTuple):
 NO_SWITCHOVER = QemuLimits(1, 1)
 """Limits that prevent the switchover.
 
-QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
-for dirty pages once nothing remains. With a limit of 0 ms, QEMU would send all memory once, see
-nothing remaining, and switch over. With 1 ms at 1 MiB/s, even a single dirty page is too much to
+QEMU switches over when the remaining data can be sent within the downtime limit. A limit of 0 ms
+does not prevent that: QEMU would send all memory once, see nothing remaining, and switch over
+without looking for new dirty pages. With 1 ms at 1 MiB/s, even a single dirty page is too much to
 send, so the guest stays on the source.
 """
 
@@ -175,11 +175,11 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     def _switchover_rate(self, stats: JobStats) -> int:
         """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
 
-        The measured rate drops when little memory is left, and also while empty pages are sent. A
-        low rate results in a high downtime limit, which would allow a long downtime as soon as the
-        rate recovers. The peak rate is therefore used instead. The measured rate is used only if
-        QEMU cannot be told which rate to assume, and the remaining memory can already be sent
-        within the allowed downtime.
+        The measured rate drops when little memory is left, and also while empty pages are sent.
+        With a low rate, `qemu_limits` would add much time for the bitmaps to the downtime limit,
+        which would allow a long downtime as soon as the rate recovers. The peak rate is therefore
+        used instead. The measured rate is used only if QEMU cannot be told which rate to assume,
+        and the remaining memory can already be sent within the allowed downtime.
         """
         converged = stats.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
         rate = stats.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
@@ -192,7 +192,8 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     def after_poll(self, stats: JobStats) -> DowntimePolicy:
         """Return the policy, updated with the statistics of a poll.
 
-        Time does not count toward the next step while a switchover is impossible.
+        Time does not count toward the next step before the memory phase, or while the allowed
+        downtime is zero, because no switchover is possible then.
         """
         if not (self.requested_limits.downtime_ms and stats.memory_total):
             return self._restart_step(stats)

@@ -1,10 +1,10 @@
 """Live-migrates a guest's internal snapshots, which libvirt would leave behind.
 
-The source puts the disks on overlays, and sends the disk files with their snapshots, which is safe
-because the guest now writes only to the overlays. libvirt then copies the overlays into these
-files. libvirt refuses to migrate a guest that has snapshot metadata, so both hosts keep the
-metadata in a file until the migration has ended. See
-docs/development/decisions/100-snapshots-and-migration.md.
+The source first puts the disks on temporary overlays, so that the guest no longer writes to the
+disk files. The source then sends the disk files, which contain the snapshots. Finally, libvirt's
+migration writes the overlays' data into the target's copies of these files. libvirt refuses to
+migrate a guest that has snapshot metadata, so both hosts keep the metadata in a file until the
+migration has ended. See docs/development/decisions/100-snapshots-and-migration.md.
 
 If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 """

@@ -69,7 +69,8 @@ _log = structlog.get_logger(__name__)
 def is_aborted(error: libvirt.libvirtError) -> bool:
     """Return whether a migration was aborted on request before the guest left the source.
 
-    An abort during the switchover has no dedicated error code: QEMU rejects migrate-continue.
+    An abort during the switchover has no dedicated error code. It appears as an internal error,
+    because QEMU rejects libvirt's ``migrate-continue`` command.
     """
     code = error.get_error_code()
     during_switchover = code == libvirt.VIR_ERR_INTERNAL_ERROR and "migrate-continue" in str(error)
@@ -300,7 +301,7 @@ class LiveSender:
         """Abort the migration after the caller was cancelled or libvirt stopped responding.
 
         A hung QEMU cannot abort. If that QEMU recovers, its migration fails, because the caller has
-        closed the tunnel by then.
+        closed the connection to the target by then.
         """
         try:
             async with asyncio.timeout(self._timeout_seconds):

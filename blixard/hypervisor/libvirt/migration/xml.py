@@ -37,7 +37,8 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
     The name is unchanged, because libvirt renames a migrating guest itself. Raises
     FAILED_PRECONDITION, naming the resource, if the target has no equivalent.
 
-    :param disks_sent: whether the target has received the disks below the temporary overlays.
+    :param disks_sent: whether the disk files were sent to the target before the migration. The
+        guest then writes to temporary overlays, which the returned definition omits.
     """
     root = from_xml(xml)
     if layout.live and remove_overlays(root) != (disks_sent or bool(layout.since)):
@@ -48,9 +49,10 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
 
 
 def disks_to_copy(xml: str) -> list[str] | None:
-    """Return the target names (vda, ...) of the writable disks that are not on shared storage.
+    """Return the device names (vda, ...) of the writable disks that are not on shared storage.
 
-    Return None if no disk is on shared storage.
+    Return None if no disk is on shared storage. libvirt then needs no list, and copies all writable
+    disks.
     """
     root = from_xml(xml)
     if not any(map(is_shared, disk_paths(root))):
@@ -80,7 +82,8 @@ def remove_overlays(root: Element) -> bool:
 def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
     """Return a snapshot's XML with the target's paths and networks in its definitions.
 
-    Devices that the domain no longer has keep their old values. A revert then reports them missing.
+    If the snapshot has a device that was since removed from the domain, that device keeps the
+    source's path or network. A revert to the snapshot then reports that resource as missing.
     """
     root = from_xml(xml)
     for domain in (domain for tag in ("domain", "inactiveDomain") for domain in root.iterfind(tag)):

@@ -66,7 +66,8 @@ class AddressWatch:
     def watch_leases(self) -> None:
         """Start the lease watcher unless it is running.
 
-        The watcher exits if libvirt has never had a network or does not support networks.
+        The watcher exits if libvirt does not support networks, or if the lease directory is missing
+        because libvirt has never had a network. A later call starts the watcher again.
         """
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._watch_leases())

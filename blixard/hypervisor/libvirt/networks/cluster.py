@@ -45,7 +45,7 @@ _lock = threading.Lock()
 
 
 def ensure(connect: Any, libvirt_name: str, table: NetworkTable, owner: str) -> None:
-    """Create or repair the cluster network behind a libvirt network, before a guest connects.
+    """Create or repair the libvirt network `libvirt_name` and its links, before a guest uses it.
 
     :raises BlixardError: FAILED_PRECONDITION, with the cause.
     """
@@ -176,7 +176,8 @@ def _create(connect: Any, network: ClusterNetwork, cluster_id: str, owner: str) 
 def _remove(connect: Any, number: int) -> None:
     """Remove a cluster network from this host.
 
-    The libvirt network is removed last, because `sync` finds leftovers only through libvirt.
+    The libvirt network is removed last, so that `sync` still finds the network and tries again if
+    an earlier step fails.
     """
     name = cluster_network_name(number)
     links.disconnect(number)

@@ -1,10 +1,10 @@
-"""Maintains the DHCP reservations and DNS names of ``nat`` and of VXLAN networks.
+"""Maintains the DHCP reservations and DNS names of the built-in network ``nat`` and of VXLANs.
 
 Every function blocks, may raise libvirtError, and is idempotent. A guest's reservations are stored
-in its mark, the metadata element that Blixard adds to the domain. dnsmasq reads them from a hosts
-file. For ``nat``, that file is written when the network is created, and when a guest is defined,
-changed, started or removed. The files of a VXLAN network list the guests of all nodes, so they are
-written from the cluster state.
+in its mark, the metadata element that Blixard adds to the domain. This module copies the
+reservations to a hosts file, which dnsmasq reads. For ``nat``, that file is written when the
+network is created, and when a guest is defined, changed, started or removed. The files of a VXLAN
+network list the guests of all nodes, so they are written from the cluster state.
 
 virNetworkUpdate is avoided because it briefly removes the network's firewall rules. If a guest
 opens a connection at that moment, NAT is never applied to the connection, and the connection hangs.
@@ -90,7 +90,8 @@ def update_reservations(
 ) -> None:
     """Add `reservations` (addresses by MAC), and remove the reservations of `released_macs`.
 
-    Does nothing if this backend has no such network. A new network starts with all reservations.
+    Does nothing if this backend has no such network. No reservation is lost, because
+    `create_hosts_file` collects the reservations of all domains when the network is created.
     """
     if not (reservations or released_macs):
         return

@@ -1,6 +1,6 @@
 """Prepares the host's networks before a guest uses them.
 
-Every function blocks, may raise libvirtError, and is idempotent. The network behind ``nat`` is a
+Every function blocks, may raise libvirtError, and is idempotent. The built-in network ``nat`` is a
 transient libvirt network whose metadata names this backend as its owner. The network is created
 when a guest needs it and lasts until the host reboots; libvirt never starts it automatically.
 """
@@ -74,7 +74,8 @@ def describe_host_networks(
 ) -> tuple[str, dict[str, int]]:
     """Return the subnet of ``nat``, and the MTU of each configured network whose bridge exists.
 
-    An existing network keeps the subnet that it was created with, even if the setting has changed.
+    If ``nat`` exists, it keeps the subnet that it was created with, even if the setting
+    ``vm.nat_subnet`` has changed.
     """
     network = cluster.find_network(connect, table.nat_name)
     definition = None if network is None else read_network(network.XMLDesc())

@@ -149,9 +149,10 @@ def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]
 def guest_addresses(running: Any, live: Definition) -> Addresses:
     """Return a running guest's known IP addresses, in NIC order.
 
-    On ``user`` the address is fixed. On a libvirt network it comes from the DHCP lease. On a bridge
-    it comes from the host's neighbour table, and so is known only after host and guest have
-    exchanged packets. The table also covers a migrated guest whose lease is on another host.
+    On QEMU's user-mode network the address is fixed. On a libvirt network it comes from the DHCP
+    lease. On a bridge it comes from the host's neighbour table, and so is known only after host and
+    guest have exchanged packets. The table also covers a migrated guest whose lease is on another
+    host.
     """
     kinds = {nic.kind for nic in live.nics}
     leased = _leased_addresses(running) if NETWORK in kinds else {}

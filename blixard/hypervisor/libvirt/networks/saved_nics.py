@@ -25,7 +25,7 @@ _TAP_KINDS = (NETWORK, BRIDGE)
 
 
 def use_current_networks(definition: Element, current: Sequence[NicDefinition]) -> bool:
-    """Connect each saved NIC to the network of the current NIC that has the same MAC.
+    """Connect each saved NIC to the network that the VM now uses for the same MAC address.
 
     Return whether any NIC changed. The saved memory requires the same devices, so this function
     never removes a NIC, and never moves a NIC to or from QEMU's user-mode network (``user``).

@@ -43,9 +43,10 @@ def save(domain: Any, name: str, tpm_directory: Path) -> None:
 
 @contextmanager
 def restored(domain: Any, state: SnapshotBootState | None, tpm_directory: Path) -> Iterator[None]:
-    """Restore the boot state of a domain that is off, for the revert in the `with` block.
+    """Install a snapshot's UEFI variables and TPM state in a domain that is off.
 
-    If the revert fails, the previous boot state is put back.
+    The caller reverts to the snapshot in the `with` block. If the revert fails, the previous
+    variables and TPM state are put back.
     """
     if state is None:
         yield

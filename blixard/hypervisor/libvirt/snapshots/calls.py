@@ -111,8 +111,8 @@ class SnapshotCalls:
         await self._call(f"revert domain {uuid} to snapshot {name!r}", uuid, revert)
 
     async def _run_locked(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
-        # The work is cancellable so that blixardd can stop without waiting for it. The next
-        # blixardd sees the result, or repeats the work.
+        # A snapshot operation is cancellable so that blixardd can stop without waiting for it.
+        # After a restart, blixardd either finds that the operation has completed, or repeats it.
         await self.client.serial.run(uuid, work, cancellable=True)
 
     async def _call(self, operation: str, uuid: str, function: Callable[..., T]) -> T:

@@ -76,10 +76,12 @@ def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, 
 def create(
     connect: Any, /, *, uuid: str, owner: str, name: str, description: str, tpm_directory: Path
 ) -> list[Path]:
-    """Take a snapshot, unless it exists or an earlier job on the domain creates it first.
+    """Take a snapshot. Also succeeds if the snapshot exists, or an earlier attempt completes it.
 
-    For a stopped UEFI domain, return the disks. The caller must then create the snapshot in these
-    files, and call `register`. Otherwise the result is empty.
+    libvirt refuses to snapshot a domain whose UEFI variables are in a raw file, so QEMU is asked
+    directly. A stopped UEFI domain has no QEMU process, so this function returns the paths of its
+    disks instead. The caller must then create the snapshot in these files, and call `register`.
+    Otherwise the result is empty.
     """
     domain = require_managed(connect, uuid, owner)
     if _find(domain, name) is not None:
@@ -141,6 +143,7 @@ def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int
     """Record the number of a revert request in the persistent definition.
 
     A revert replaces the definition, so the number is present only until the revert has happened.
+    Its presence shows that the revert is still pending.
     """
     require_managed(connect, uuid, owner).setMetadata(
         libvirt.VIR_DOMAIN_METADATA_ELEMENT,

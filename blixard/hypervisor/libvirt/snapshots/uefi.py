@@ -48,7 +48,7 @@ def writable_sources(definition: Element) -> dict[str, Element]:
 
 def save(domain: Any, name: str) -> None:
     """Store an active guest's disks and memory as a snapshot. QEMU pauses the guest meanwhile."""
-    delete(domain, name)  # left by an interrupted attempt
+    delete(domain, name)  # an interrupted attempt may have left a partial snapshot
     _run_job(domain, "snapshot-save", name)
 
 
@@ -85,7 +85,7 @@ def define_metadata(domain: Any, snapshot: Element) -> None:
 
 
 def load(connect: Any, snapshot: Element) -> Any:
-    """Revert a domain that is off to a snapshot with memory. Return the paused virDomain."""
+    """Revert a stopped domain to a snapshot with memory. Return the paused virDomain."""
     live, inactive = snapshot.find("domain"), snapshot.find("inactiveDomain")
     assert live is not None, "a snapshot with memory has a definition"
     # createXML leaves the persistent definition unchanged, including the metadata that marks the
@@ -113,7 +113,7 @@ def _nodes(domain: Any) -> dict[str, str]:
 
 
 def _run_job(domain: Any, command: str, name: str) -> None:
-    _finish_job(domain)  # left by an interrupted attempt
+    _finish_job(domain)  # an interrupted attempt may have left a job
     nodes = _nodes(domain)
     devices = list(nodes.values())
     qmp_command(

@@ -1,4 +1,4 @@
-"""Writes a guest's CPU and machine type, and parses a host's, in libvirt's XML. No I/O.
+"""Writes a guest's CPU and machine type in domain XML, and parses host capabilities. No I/O.
 
 Source: https://libvirt.org/formatdomain.html#cpu-model-and-topology,
 https://libvirt.org/formatdomaincaps.html.
@@ -16,7 +16,8 @@ from blixard.model.host_cpu import HostCpu
 
 MACHINE = "q35"
 _VERSIONED_PREFIX = f"pc-{MACHINE}-"
-# Nested virtualization features. A guest CPU with vmx gets every such feature that the host has.
+# Nested virtualization features are left out of feature lists. A guest CPU with vmx automatically
+# gets every such feature that the host has.
 _VMX_FEATURE_PREFIX = "vmx-"
 
 

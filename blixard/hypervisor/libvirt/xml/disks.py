@@ -21,7 +21,7 @@ _TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 
 
 def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
-    """Add the volumes, starting at the first target after the root disk and the cloud-init seed."""
+    """Add the volumes from vdc onwards. The root disk is vda, and the cloud-init seed is vdb."""
     for target, disk in zip(_TARGETS, disks, strict=False):
         devices.append(disk_element(disk, target, cache, bus))
 
@@ -52,7 +52,11 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
 
 
 def source_element(path: str) -> Element:
-    """Return a disk's source. See `blixard.hypervisor.libvirt.domain.shared_disks`."""
+    """Return a disk's source.
+
+    libvirt must not change the owner of a disk on shared storage: see
+    `blixard.hypervisor.libvirt.domain.shared_disks`.
+    """
     source = Element("source", file=path)
     if is_shared(path):
         SubElement(source, "seclabel", model="dac", relabel="no")
@@ -83,7 +87,7 @@ def add_drives(devices: Element, domain: Domain) -> None:
 
 
 def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
-    """Return a CD-ROM drive's element. The image is shared, so libvirt must not chown it."""
+    """Return a CD-ROM drive's element. Domains share the image, so libvirt must not chown it."""
     element = Element("disk", type="file", device="cdrom")
     SubElement(element, "driver", name="qemu", type="raw")
     if cdrom is not None:

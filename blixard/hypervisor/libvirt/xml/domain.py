@@ -3,11 +3,11 @@
 Source: https://libvirt.org/formatdomain.html. The tests validate the output against libvirt's
 schema. Only x86-64 with machine type q35 is supported.
 
-Each definition has a *mark*: a metadata element in which Blixard records the domain's owner,
-directory and revision.
+Each definition has a *mark*: a metadata element in which Blixard records the domain's owner and
+directory, and the revision of the VM's spec from which the definition was generated.
 
-The definition deliberately omits autostart (only the node decides what starts), a listen address
-for the display, and the emulator path (libvirt finds it).
+The definition deliberately omits autostart (only Blixard decides which guests start), a listen
+address for the display, and the emulator path (libvirt finds it).
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     """The values parsed from a definition that has a mark.
 
     :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
-    :param changed: the parts of the definition that have drifted.
+    :param changed: the parts of the definition that were changed outside Blixard.
     :param boot_revision: in a live definition, the revision that the guest booted from.
     :param vcpus: the number of online vCPUs; 0 if the XML omits the value.
     :param max_vcpus: the limit for adding vCPUs without a restart; 0 if omitted.
@@ -272,7 +272,7 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
         SubElement(clock, "timer", name="hypervclock", present="yes")
     _add_text(root, "on_poweroff", "destroy")
     _add_text(root, "on_reboot", "restart")
-    # Do not restart: a crash must be visible, and only the node decides what starts.
+    # Do not restart: a crash must be visible, and only Blixard decides which guests start.
     _add_text(root, "on_crash", "destroy")
     power = SubElement(root, "pm")
     # Disable suspend, because a suspended guest responds neither to the power button nor to

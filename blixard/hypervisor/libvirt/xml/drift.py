@@ -1,8 +1,8 @@
 """Summarizes a definition's hardware, to detect changes made outside Blixard (drift). No I/O.
 
-libvirt normalizes a definition, so its XML cannot be compared with the XML that was defined. This
-summary is the same before and after normalization. It is stored in the *mark*, the metadata element
-that Blixard adds to the definition.
+libvirt normalizes a definition, so the XML that libvirt returns cannot be compared with the XML
+that Blixard submitted. The hardware summary is the same before and after normalization. It is
+stored in the *mark*, the metadata element that Blixard adds to the definition.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Writes disk buses, the TPM and Windows-specific features in domain XML. No I/O.
 
 Source: https://libvirt.org/formatdomain.html. A disk has the same target name on every bus (vda is
-the root disk). Only libvirt uses that name, and the bus address is set explicitly.
+the root disk). The guest never sees that name. On SATA and SCSI, this module sets each disk's bus
+address explicitly.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ def add_disk_limits(disk: Element, limits: IoLimits) -> None:
 def limited_disks(root: Element) -> Iterator[Element]:
     """Yield the root disk and the volumes.
 
-    The cloud-init seed and the discs are read-only and read through the host's page cache, so they
+    The cloud-init seed and the CD-ROMs are read-only and use the host's page cache, so they
     are not limited.
     """
     for disk in root.iterfind("devices/disk"):

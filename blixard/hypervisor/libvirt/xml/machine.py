@@ -31,8 +31,9 @@ def add_disk_queues(devices: Element, domain: Domain) -> None:
     """Set an explicit queue count for each virtio disk if vCPUs can be hot-plugged.
 
     By default, QEMU creates one queue for each vCPU that exists when QEMU starts. After vCPUs are
-    hot-plugged, a new QEMU process would therefore create more queues than the old process had. The
-    guest's saved state would then not match the new process.
+    hot-plugged, a new QEMU process for the same guest, as on a migration's target, would therefore
+    create more queues than the old process had. The guest's saved state would then not match the
+    new process.
     """
     if not domain.max_vcpus:
         return

@@ -15,10 +15,11 @@ _ADDRESS = re.compile(r"\b([0-9a-f]{2}(?::[0-9a-f]{2}){5})=([0-9]{1,3}(?:\.[0-9]
 class DomainMark(NamedTuple):
     """The content of a mark.
 
-    In the mark of a running guest's live definition, ``boot_revision`` and ``platform`` are the
-    values that the guest booted with. ``platform`` is the number of the CPU baseline (the cluster's
-    common CPU model and machine type), or 0 for none. ``addresses`` are the DHCP reservations of
-    the domain's NICs, by MAC address.
+    ``revision`` identifies the version of the VM's spec from which the definition was generated. In
+    the mark of a running guest's live definition, ``boot_revision`` and ``platform`` are the values
+    that the guest booted with. ``platform`` is the number of the CPU baseline (the cluster's common
+    CPU model and machine type), or 0 for none. ``addresses`` are the DHCP reservations of the
+    domain's NICs, by MAC address.
     """
 
     owner: str

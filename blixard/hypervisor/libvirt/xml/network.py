@@ -51,7 +51,7 @@ class Network(NamedTuple):
 
 
 def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
-    """Return the XML of a node's network. `hosts_file` is an absolute path; see `hosts_text`."""
+    """Return the XML of the network ``nat``. `hosts_file` is an absolute path; see `hosts_text`."""
     host = hosts_address(table.nat_subnet)
     first, last = guests(table.nat_subnet)
     root = Element("network")

@@ -52,8 +52,8 @@ def has_boot_roms(domain: Domain) -> bool:
     """Return whether the domain's NICs have a boot ROM.
 
     No guest boots from the network, but a running guest can migrate only with the ROMs that it was
-    started with. ``domain.platform``, which fixes the guest's CPU model and machine type on all
-    hosts, therefore also records whether the NICs have boot ROMs.
+    started with. The choice is therefore recorded in ``domain.platform``, together with the CPU
+    model and machine type that the guest has on all hosts.
     """
     return domain.platform is None or domain.platform.nic_boot_roms
 

@@ -11,7 +11,8 @@ from xml.etree.ElementTree import Element, SubElement
 SPARE_PORTS = 8
 """The number of ports that a new definition leaves free for hot-plugging."""
 
-# Elements that occupy a port. "channel" stands for the controller of the agent's channel.
+# Elements that occupy a port. The guest agent's "channel" counts because libvirt adds a
+# virtio-serial controller for it.
 _PORT_DEVICE_TAGS = frozenset({"disk", "interface", "channel", "memballoon", "rng"})
 
 

@@ -46,7 +46,7 @@ def block_copy(root: Element) -> Element | None:
 
 
 def copy_target_xml(path: str, overlay: Overlay | None = None) -> str:
-    """Return the target of a block copy: the qcow2 file `path`, with the base of `overlay`."""
+    """Return the target of a block copy: the qcow2 file `path`, backed by `overlay.base_path`."""
     disk = Element("disk", type="file")
     SubElement(disk, "driver", name="qemu", type="qcow2")
     disk.append(source_element(path))
