@@ -15,14 +15,15 @@ class FetchOrder(Value, frozen=True):
     """A request to fetch an image from other nodes.
 
     :param holders: the names of the nodes that have the complete image.
-    :param manifest_digest: the digest of the manifest (the list of chunk hashes) from the image's
-        record, or '' to accept the manifest that a node in `holders` sends.
+    :param manifest_digest: the expected digest of the manifest (the list of chunk hashes), as
+        recorded in the cluster state, or '' to accept the manifest that a node in `holders` sends.
     :param is_confirmed: two nodes have verified that the manifest belongs to `sha256`. Chunks that
         match the manifest are then sufficient proof, and the complete file need not be hashed.
     :param others: nodes that fetch the image at the same time and serve the parts that they have.
     :param near: the nodes in `holders` and `others` that are in this node's region.
-    :param distant: all nodes in other regions, including nodes that may start fetching later. The
-        nodes of a region fetch each part of the image from another region only once.
+    :param distant: all nodes in other regions, including nodes that may start fetching later.
+        Normally only one node of this region fetches a given part of the image from another region,
+        and that node then shares the part within the region.
     :param max_bytes_per_second: the bandwidth limit for this transfer, or None for no limit.
     """
 
@@ -44,7 +45,8 @@ class StreamOrder(Value, frozen=True):
     :param boot_trace: the chunks to fetch before the rest of the image, in order.
     :param trusted_manifest: the digest of a manifest (a list of chunk hashes) that is known to
         belong to the image. If the transfer uses this manifest, chunks are served as they arrive.
-        With any other manifest, that happens only if `FetchOrder.is_confirmed` is true.
+        The same applies if `FetchOrder.is_confirmed` is true. Otherwise nothing is served until the
+        complete image has been verified.
     """
 
     sha256: str
@@ -68,7 +70,7 @@ class ImageStream(Protocol):
         """
 
     async def check(self, seconds: float) -> None:
-        """Start serving, and wait for the image's header and all data that failed reads need.
+        """Start serving. Wait for the image's header and all data that the guest failed to read.
 
         :raises BlixardError: UNAVAILABLE after `seconds`; INVALID_ARGUMENT for a bad header.
         """

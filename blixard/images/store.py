@@ -86,7 +86,8 @@ class ImageStore:
     async def open(self) -> None:
         """Create the directories and remove leftover files. Call this before any other method.
 
-        Leftovers are the files of killed imports, expired transfers and orphaned manifests.
+        Leftovers are the files of killed imports, the files of transfers that were abandoned long
+        ago, and manifests whose image no longer exists.
 
         :raises BlixardError: INTERNAL if the directory cannot be used.
         """
@@ -108,7 +109,7 @@ class ImageStore:
         expected_sha256: str = "",
         options: ImportOptions | None = None,
     ) -> Upload | VerifyOnlyUpload:
-        """Start an upload. If the expected image is already stored, the bytes are only verified.
+        """Start an upload. If the expected image is already stored, the bytes are only hashed.
 
         :param size: the expected number of bytes, or None if unknown.
         :param declared_format: ``raw``, ``qcow2``, or ``""`` to detect the format.
@@ -189,9 +190,10 @@ class ImageStore:
     ) -> str:
         """Read and hash an image; return a description of the problem, or '' if it is intact.
 
-        A corrupt or unreadable image is marked as damaged: `hold` refuses the image and `get`
-        returns None, until an import of the same content repairs it or a later verification
-        succeeds. Guests whose disks already use the image as a backing file keep running.
+        A corrupt or unreadable image is marked as damaged, so that `hold` refuses the image and
+        `get` returns None. The mark is removed when an import of the same content repairs the
+        image, or when a later verification succeeds. Guests whose disks already use the image as a
+        backing file keep running.
 
         :param step: reads the next slice, like `FileHasher.step`. The default is not rate-limited.
         :raises BlixardError: INTERNAL if the damage marker cannot be written.

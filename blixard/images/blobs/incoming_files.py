@@ -3,7 +3,8 @@
 `arriving/SHA256` is the image file, locked by the process that writes it. `SHA256.map` exists only
 after a clean shutdown. The map holds the digest of the image's manifest (the list of its chunk
 hashes), followed by a bitmap of the chunks that were durable when the map was written.
-`SHA256.manifest` is the compressed manifest. It exists only for an image that a guest is reading.
+`SHA256.manifest` is the compressed manifest. It is saved only if a guest reads the image during the
+transfer, so that the guest can keep reading after a restart even if no peer is reachable.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from blixard.images.formats.manifest import DIGEST_BYTES, Manifest, decompress, 
 from blixard.model.errors import BlixardError, Code
 
 KEEP_SECONDS = 7 * 86400.0
-"""How long an abandoned transfer is kept, unless its space is needed."""
+"""How long an incomplete file is kept after its last write, unless its space is needed earlier."""
 
 ABANDONED_SECONDS = 600.0
 """A transfer counts as abandoned if its file has not been written for this long.
@@ -90,7 +91,8 @@ def is_same_file(path: Path, fd: int) -> bool:
 def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
     """Return the chunks that the file already contains.
 
-    The answer comes from the map file. Without a valid map, the file's data is hashed.
+    The map file lists these chunks, and is deleted after reading. Without a valid map, the file's
+    data is hashed.
     """
     path = _map_path(layout, manifest.sha256)
     with suppress(FileNotFoundError, BlixardError):
@@ -149,7 +151,7 @@ def remove(layout: Layout, sha256: str) -> None:
 
 
 def remove_expired(layout: Layout, now: float) -> None:
-    """Remove the unused files that have not been written for `KEEP_SECONDS`.
+    """Remove the unlocked files that have not been written for `KEEP_SECONDS`.
 
     ``now`` is in Unix seconds.
     """
@@ -159,7 +161,7 @@ def remove_expired(layout: Layout, now: float) -> None:
 
 
 def evict_unused(layout: Layout, needed_bytes: int) -> None:
-    """Remove unused files, oldest first, until `needed_bytes` are free on the disk."""
+    """Remove unlocked files, oldest first, until `needed_bytes` are free on the disk."""
     for _, path in _files(layout):
         if free_bytes(layout.root) >= needed_bytes:
             return

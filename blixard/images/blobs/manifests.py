@@ -50,7 +50,9 @@ def _load(layout: Layout, sha256: str, kind: HashKind) -> Manifest | None:
 
 
 def manifest_digest(layout: Layout, sha256: str) -> str:
-    """Return the digest of an image's manifest, or '' if there is none. SHA-256 is preferred.
+    """Return the digest of an image's manifest, or '' if there is none.
+
+    If the image has manifests for several hash algorithms, the SHA-256 manifest is used.
 
     :raises OSError: on a disk error.
     """

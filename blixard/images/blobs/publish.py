@@ -28,13 +28,14 @@ from blixard.model.errors import BlixardError
 def publish(
     layout: Layout, path: Path, fd: int, image: StoredImage, manifest: Manifest
 ) -> StoredImage:
-    """Flush a file, hard-link it into the store with its manifest, and return the stored image.
+    """Flush a file, save its manifest, and hard-link the file into the store. Return the image.
 
     If the store already has the image, the existing file is kept, because running VMs may have that
     file open, and `ImageStore.hold` may have locked it. This function uses a hard link because a
-    rename would replace the existing file. A damaged image is repaired in place, and replaced only
-    if the repair fails. The damage marker is removed after the correct file is durable, so a crash
-    never leaves a damaged image unmarked.
+    rename would replace the existing file. If the existing file is damaged, it is repaired in place
+    from the new file, and replaced only if the repair fails. The file that marks the image as
+    damaged is removed after the correct file is durable, so a crash never leaves a damaged image
+    unmarked.
 
     :param path: the file's temporary name, on the same file system. The caller removes that name.
     """

@@ -1,6 +1,6 @@
 """Repairs a damaged image in place, while guests may have the file open. Blocking.
 
-Running guests keep the old inode open, so a replacement file would take effect only at their next
+Running guests keep the old inode open, so they would see a replacement file only at their next
 start. The damaged blocks are therefore overwritten from a verified copy. During the repair, a guest
 reads either the same bytes as before or the correct bytes.
 """

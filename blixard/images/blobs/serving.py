@@ -50,9 +50,9 @@ def open_stored(
 ) -> ServedImage:
     """Open an image for serving. The image is not locked and may be deleted while it is open.
 
-    An image's manifest lists the digests of the image's chunks. `kinds` lists the acceptable hash
-    algorithms. If no stored manifest uses one of them, a manifest is computed with the first
-    algorithm, which requires reading the entire image.
+    An image's manifest lists the digests of the image's chunks. `kinds` lists the hash algorithms
+    that the caller accepts for these digests. If no stored manifest uses one of them, a manifest is
+    computed with the first algorithm, which requires reading the entire image.
 
     :param root: the directory of the image store.
     :raises BlixardError: INVALID_ARGUMENT, field ``sha256``; NOT_FOUND; FAILED_PRECONDITION if

@@ -64,8 +64,9 @@ class StoreSpace:
 
         The used bytes are reported as 0 if `count_usage` is false.
 
-        Active transfers count as used. Abandoned transfers count as free, because `reserve` deletes
-        them when their space is needed.
+        The files of active transfers from other nodes count as used. Such files count as free if
+        they have not been written for a while, because `reserve` deletes them when their space is
+        needed.
         """
 
         def measure() -> tuple[int, int]:

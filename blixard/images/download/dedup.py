@@ -30,8 +30,8 @@ def reuse_local_chunks(
     """Copy missing chunks from stored images; return the images that share chunks with `incoming`.
 
     Each chunk is verified. An unreadable or corrupt chunk simply stays missing. Intact chunks of
-    damaged images are used too, so a repair fetches only the damaged chunks. Blocking; call this
-    before fetching any chunks.
+    damaged images are used too, so fetching a damaged image again transfers only its damaged
+    chunks. Blocking; call this before fetching any chunks.
 
     :param root: the directory of the image store.
     :param progress: called for each chunk that is read or copied; may raise to stop the copying.
@@ -95,7 +95,8 @@ def _match_by_rehashing(
 class ChunkIndex:
     """An index of an image's non-zero chunks by digest. No I/O.
 
-    The index uses about 100 bytes per chunk, regardless of the images searched.
+    The index uses about 100 bytes per chunk of this image. Searching other images for these chunks
+    does not enlarge the index.
     """
 
     def __init__(self, manifest: Manifest) -> None:

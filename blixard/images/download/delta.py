@@ -1,9 +1,10 @@
 """Encodes chunks as deltas for a receiver that has an older version of the image. No I/O.
 
-A patch is a Zstandard frame (RFC 8878) whose dictionary is the reference: a concatenation of chunks
-of the older version, which both sides have. Similar chunks are found by comparing short samples of
-their content. Samples are selected by their content and not by their position in the image, so
-files that were moved and programs that were rebuilt still match.
+A patch is a Zstandard frame (RFC 8878) that holds one chunk. The frame's dictionary is called the
+*reference*, and consists of similar chunks of the older version. Both the sender and the receiver
+have that version. Similar chunks are found by comparing short samples of their content. Samples are
+selected by their content and not by their position in the image, so files that were moved and
+programs that were rebuilt still match.
 """
 
 from __future__ import annotations
@@ -93,7 +94,8 @@ class SimilarityIndex:
     def find_similar(self, chunk: bytes) -> tuple[int, ...]:
         """Return the indexes of the most similar chunks, with the best match last.
 
-        Zstandard encodes matches near the end of its dictionary in fewer bits.
+        The chunks form a Zstandard dictionary in this order, and Zstandard encodes matches near the
+        end of its dictionary in fewer bits.
         """
         chunk_by_sample = self._chunk_by_sample
         votes = Counter(

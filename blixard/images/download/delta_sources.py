@@ -93,7 +93,7 @@ class ClusterSource:
 
 
 def open_delta_source(manifest: Manifest, fd: int) -> DeltaSource:
-    """Return a stored image's parts, which are the same on all nodes.
+    """Return a stored image's parts. Every node divides and numbers an image in the same way.
 
     :raises OSError: on a disk error.
     """

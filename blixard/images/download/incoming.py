@@ -7,8 +7,8 @@ killed, and no data is trusted unchecked after a power loss.
 
 Each chunk is verified against the image's manifest (the list of its chunk digests). The SHA-256 of
 the complete file is verified too. That second check is skipped only if both of these conditions
-hold: two nodes have confirmed that the manifest belongs to the image, and this process wrote all of
-the file.
+hold: two nodes have confirmed that the manifest describes the content with that SHA-256, and the
+file was empty when this transfer started.
 """
 
 from __future__ import annotations
@@ -139,7 +139,8 @@ class IncomingImage:
     def save_manifest(self) -> None:
         """Store the manifest for a later transfer of the same image.
 
-        That transfer can then serve a guest's reads even if no peer is reachable.
+        That transfer then does not have to get the manifest from a peer, so a guest can read the
+        chunks that have already arrived even if no peer is reachable.
         """
         with suppress(OSError):  # a later transfer then gets the manifest from a node
             incoming_files.save_manifest(self._layout, self.manifest)

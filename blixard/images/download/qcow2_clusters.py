@@ -103,9 +103,10 @@ class CompressedClusters:
 
 
 def find_clusters(fd: int, size_bytes: int) -> CompressedClusters | None:
-    """Return an image's compressed clusters, or None if they cannot be used for patches.
+    """Return an image's compressed clusters, or None if they are unsuitable for delta transfer.
 
-    The clusters cannot be used if there are too many, or if they make up at most half of the file.
+    A delta transfer compares the decompressed clusters of two images. The clusters are unsuitable
+    if there are too many, or if they make up at most half of the file.
 
     The result is the same on every node that has the image.
 

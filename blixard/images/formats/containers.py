@@ -2,7 +2,7 @@
 
 A raw disk can begin with any bytes, so unrecognised content counts as raw. Content is rejected only
 if it is known not to be a disk. This module classifies the files that users supply.
-`blixard.images.formats.detect` validates the stored images, during and after their import.
+`blixard.images.formats.detect` then validates the raw or qcow2 image that results from the import.
 """
 
 from __future__ import annotations

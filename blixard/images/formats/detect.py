@@ -1,10 +1,10 @@
 """Detects and validates an image's format from the file's first bytes and length.
 
 Only raw and qcow2 are stored. Other formats are rejected, and the error message shows a command
-that converts the file. Content that contradicts the declared format is rejected too. A guest can
-write any bytes to the start of its raw disk, including a qcow2 header that names a backing file. If
-such a file were accepted as raw, a later format probe could read it as qcow2 and open that other
-file on the host.
+that converts the file. Content that contradicts the declared format is rejected too, for security:
+a guest can write any bytes to the start of its raw disk, including a qcow2 header that names a
+backing file. If such a file were accepted as raw, a later format probe could read it as qcow2 and
+open the named backing file on the host.
 """
 
 from __future__ import annotations

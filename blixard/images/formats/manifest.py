@@ -101,8 +101,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
     :param sha256: the hash of the complete content, as 64 lowercase hex digits.
     :param digests: the concatenated digests of all chunks, `DIGEST_BYTES` each. All-zero chunks
         have ordinary digests.
-    :param kind: omitted from the encoding for SHA-256, because SHA-256 manifests existed before
-        this field was added.
+    :param kind: omitted from the encoding for SHA-256, so that the manifests that predate this
+        field keep their encoding and therefore their digest.
     """
 
     sha256: str

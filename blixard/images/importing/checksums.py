@@ -25,8 +25,8 @@ class ImportOptions:
 
     :param sha512: the expected SHA-512 of the source, or ''.
     :param resume_key: the key under which an interrupted import is saved for resuming, or ''.
-    :param saved_prefix: the first part of the source, as saved under `resume_key`, from which this
-        import resumes.
+    :param saved_prefix: describes the first part of the source, which an interrupted import has
+        saved under `resume_key`. This import continues after that part.
     :param etag: the server's version identifier for the source, which is saved with the data of an
         interrupted import.
     """

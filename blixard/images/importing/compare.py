@@ -18,8 +18,9 @@ if TYPE_CHECKING:
 class VerifyOnlyUpload:
     """Used instead of `Upload` when the store already has an image with the expected hash.
 
-    The source is still read and hashed completely, because the expected hash may be out of date.
-    Without this check, the import could return a stored image that differs from the source.
+    The source is still read and hashed completely, because the source may have changed since the
+    caller obtained the expected hash. Without this check, the import could return a stored image
+    that differs from the source.
 
     :param get_image: returns the stored image with the given hash, or None.
     :param size: the expected number of bytes, or None if unknown.

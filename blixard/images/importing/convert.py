@@ -28,8 +28,9 @@ _log = structlog.get_logger(__name__)
 class SourceDisk:
     """A disk inside an open file that the sandbox user can read.
 
-    A disk in a tar archive is read in place. `is_raw_content` means that the bytes are raw disk
-    content, such as the part of a fixed VHD before the footer.
+    If the file is a tar archive, `offset` and `size` locate the disk in the archive.
+    `is_raw_content` means that the bytes are raw disk content, such as the part of a fixed VHD
+    before the footer.
     """
 
     fd: int

@@ -5,7 +5,8 @@ partial file can be locked exclusively, its import must therefore have been kill
 leftover files works even while another process imports into the same directory.
 
 An import still holds its lock for a moment after adding the file to the store (publishing it). The
-import uses a shared lock so that it does not block `ImageStore.hold` on the new image.
+lock is shared because an exclusive lock would block `ImageStore.hold`, which takes a shared lock on
+the new image to protect it from deletion.
 
 The prefix is the first part of the file, which an interrupted import saves so that a later import
 can resume.

@@ -1,7 +1,7 @@
 """Turns a compressed or archived disk, or another hypervisor's disk, into a stored image.
 
 Each step (unpack, convert) runs a sandboxed program that writes one new file, after which the
-step's input file is deleted. An import therefore needs space for at most the image and one copy.
+step's input file is deleted. An import therefore needs space for at most two files at a time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ T = TypeVar("T")
 CONCURRENCY = 2
 EXPANSION_RATIO_MAX = 1000
 OUTPUT_LIMIT_BYTES_MIN = 8 << 30
-"""The output limit is the larger of this size and `EXPANSION_RATIO_MAX` times the source size."""
+"""A source may expand to this size, or to `EXPANSION_RATIO_MAX` times its size if that is more."""
 
 _POLL_SECONDS = 0.1
 

@@ -1,10 +1,10 @@
 """Keeps the data of an interrupted import so that it can be resumed. Blocking; raises OSError.
 
 The import's temporary file is hard-linked into the image store's `arriving/` directory, so the data
-remains after the temporary file is unlinked. That link expires or is evicted like an incomplete
-transfer from other nodes; see `blixard.images.blobs.incoming_files`. The part of the file that has
-been flushed to disk is called the prefix. A metadata file next to the link records the length and
-hash of the prefix.
+remains after the temporary file is unlinked. Like the other files in that directory, the link is
+deleted when it is too old or its space is needed; see `blixard.images.blobs.incoming_files`. The
+part of the file that has been flushed to disk is called the prefix. A metadata file next to the
+link records the length and hash of the prefix.
 """
 
 from __future__ import annotations

@@ -20,8 +20,8 @@ class UnpackResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result that the unpacker reports.
 
     :param layers: the compression and archive formats around the disk, outermost first.
-    :param place: the disk's offset and length if it can be read in place from the source, or None
-        if the disk was written to the target.
+    :param place: the disk's offset and length in the source file, if the disk can be read there
+        without being extracted. None if the disk was extracted to the target file.
     """
 
     layers: tuple[SourceFormat, ...] = ()

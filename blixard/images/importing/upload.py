@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from blixard.images.blobs.verify import ProgressListener
 
 GROWTH_BYTES = 64 * 2**20
-"""How much space an upload of unannounced size reserves at a time."""
+"""How much space an upload of unknown size reserves at a time."""
 
 _log = structlog.get_logger(__name__)
 
@@ -51,7 +51,8 @@ class Upload:
     Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
     `options` makes the upload resumable. Data that was rejected is always deleted.
 
-    :param options: None if the bytes must be a raw or qcow2 image that is stored unchanged.
+    :param options: if given, the bytes may also be in a format that must be unpacked or converted.
+        If None, they must be a raw or qcow2 image, which is stored unchanged.
     """
 
     def __init__(
@@ -88,7 +89,7 @@ class Upload:
     async def write(self, data: bytes) -> None:
         """Append the next bytes. A write that fails or is cancelled ends the upload.
 
-        :raises BlixardError: INVALID_ARGUMENT if there are more bytes than announced (field
+        :raises BlixardError: INVALID_ARGUMENT if there are more bytes than declared (field
             ``size``), or as soon as the header shows that `commit` would fail (field ``format`` or
             ``source``); RESOURCE_EXHAUSTED if the store is full; FAILED_PRECONDITION if the upload
             has ended.
@@ -162,7 +163,7 @@ class Upload:
             await in_thread(copy.check_unchanged)
 
     def lend_to_sandbox(self) -> int:
-        """Return the empty file's descriptor, for a sandboxed program to write to."""
+        """Return the empty file's descriptor, for a sandboxed unpacker or qemu-img to fill."""
         return self._partial.make_writable()
 
     async def reserve_written(self) -> None:

@@ -5,9 +5,10 @@ a second thread hashes the file, and a third thread hashes the chunks. All three
 GIL during system calls and hashing. Meanwhile, the kernel flushes the data to disk. An import
 therefore takes about as long as its slowest part, the SHA-256.
 
-``copy_file_range`` would not help: hashing needs every byte in memory anyway, and writing from
-memory is cheap by comparison. A reflink has a further drawback: the stored image would inherit the
-block allocation and the holes of the source file, which another user owns.
+If the stream comes from a local file, ``copy_file_range`` or a reflink would not help: hashing
+needs every byte in memory anyway, and writing from memory is cheap by comparison. A reflink has a
+further drawback: the stored image would inherit the block allocation and the holes of the source
+file, which another user owns.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ class ImageWriter:
     Blocking and not thread-safe. Methods raise OSError on file errors. The owner must always call
     `close`.
 
-    :param fd: an empty file open for writing; remains owned by the caller.
+    :param fd: a file open for writing, which is empty unless `present_bytes` is set; remains owned
+        by the caller.
     :param kind: the hash algorithm of the manifest.
     """
 
@@ -61,9 +63,10 @@ class ImageWriter:
         self._holes: deque[tuple[int, tuple[Future[None], ...]]] = deque()  # (offset, hash jobs)
         self._writeback = Writeback(fd)
         self.present_bytes = 0
-        """The length of the prefix that is already in the file.
+        """How many bytes at the start of the stream are already in the file.
 
-        The prefix is hashed but not rewritten.
+        The caller sets this, for example to resume an import. These bytes are hashed but not
+        written again.
         """
         self._slot = 0
         self._filled = 0

@@ -53,7 +53,7 @@ class Observer(Protocol):
 class MoverClient:
     """Implements `blixard.images.ports.ImageMover` with a process that is started on first use.
 
-    `supervisor` supervises the process and handles requests from peers.
+    The attribute `supervisor` owns the process, and passes peers' requests for images to it.
 
     :param start: starts the process; raises BlixardError if that fails.
     :param transport: the RPCs to the daemons of other nodes.

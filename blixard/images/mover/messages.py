@@ -90,7 +90,10 @@ class OpenStream(Message, frozen=True):
 
 
 class CheckStream(Message, frozen=True):
-    """Wait until an export can serve its guest; answered by `StreamChecked`."""
+    """Wait until an export can serve its guest; answered by `StreamChecked`.
+
+    The export needs the image's header, and all data that the guest has failed to read.
+    """
 
     call: int
     stream: int
@@ -127,7 +130,7 @@ class Reversed(Message, frozen=True):
 
 
 class Carried(Message, frozen=True):
-    """An answer to `Dial`: the daemons forward the attached socket to the peer."""
+    """An answer to `Dial`: the daemons relay the attached socket's data to and from the peer."""
 
     call: int
     carrier: Carrier

@@ -51,7 +51,7 @@ class TrackedFetch:
             return  # the transfer restarts immediately
         if transfer.done_bytes > self.transfer.done_bytes:
             self.crashes = 0
-        # Keep the original start time, also when another mover has taken over.
+        # Keep the original start time, even if the transfer was restarted in a new mover process.
         self.transfer = replace(transfer, started_at_ms=self.transfer.started_at_ms)
         self._updates.advance(self._updates.value + 1)
 

@@ -19,7 +19,8 @@ _stream_ids = itertools.count()
 class MoverStream:
     """Implements `blixard.images.ports.ImageStream`.
 
-    The daemon keeps the listening socket, so that it can pass the socket to a new mover.
+    The daemon keeps the listening socket, so that it can pass the socket to a new mover after a
+    crash.
     """
 
     def __init__(self, supervisor: MoverSupervisor, order: StreamOrder, listener: int) -> None:
@@ -46,7 +47,7 @@ class MoverStream:
             raise BlixardError(checked.code, checked.message)
 
     async def boot_trace(self) -> ChunkRuns:
-        """Return the chunks read so far, or no chunks if the mover has been restarted."""
+        """Return the chunks that the guest has read; empty if a mover restart lost that list."""
         process = self._process
         if process is None or process is not self._supervisor.running or self._was_restarted:
             return ()

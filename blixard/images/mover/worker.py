@@ -192,7 +192,7 @@ class Worker:
             return self._connect(peer, sha256, str(error))
 
     def _connect(self, peer: str, sha256: str, direct_failure: str) -> SocketLink:
-        """Ask the daemon for a connection to a peer. The daemon always answers.
+        """Ask the daemon for a connection to a peer. No timeout: the daemon always answers.
 
         :raises PeerUnreachableError: if the daemon offered a data channel that cannot be opened.
         """

@@ -1,8 +1,9 @@
 """Restricts imports to public addresses and the networks that an administrator allows. No I/O.
 
-A daemon that fetched any URL would give its callers access to its own networks (server-side request
-forgery): loopback services, the cloud's metadata service, the storage network. The check therefore
-applies to the resolved address, never the host name, and covers every notation of an address.
+A daemon that fetched any URL would give API callers access to the host's internal networks
+(server-side request forgery): loopback services, the cloud's metadata service, the storage network.
+The check therefore applies to the resolved address, never the host name, and covers every notation
+of an address.
 """
 
 from __future__ import annotations

@@ -232,7 +232,7 @@ class Downloader:
 
 
 class _Download:
-    """The position of a download and the upload that receives its bytes."""
+    """Tracks a download's position, and writes its bytes to the store through an `Upload`."""
 
     def __init__(
         self,

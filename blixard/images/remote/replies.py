@@ -53,7 +53,7 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Body(msgspec.Struct, frozen=True, kw_only=True):
-    """The body's bytes begin at ``position.offset`` of the content."""
+    """A response with data. The body's first byte is at ``position.offset`` in the file."""
 
     position: Position
 

@@ -65,8 +65,8 @@ class SftpClient:
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
         """Open a file for reading from `position`, and disconnect on exit.
 
-        Yields an iterator over the bytes, together with a `Body` that says where the bytes begin or
-        a `Retry` if the download must start again.
+        Yields an iterator over the bytes and an outcome. The outcome is either a `Body`, which
+        gives the file offset of the first byte, or a `Retry` if the download must start again.
 
         :raises DownloadInterruptedError: also during iteration, if the connection breaks or times
             out, or if the file changes while it is read.

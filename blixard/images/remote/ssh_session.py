@@ -114,7 +114,10 @@ class _LimitedSocket:
 
 
 def _prefer_known_key_types(transport: paramiko.Transport, known: KnownKeys) -> None:
-    """Request a host key type for which a key is known, because a server presents only one key."""
+    """Request only the key types that known_hosts lists for the server, if it lists any.
+
+    A server presents only one of its host keys, and could otherwise choose an unknown key.
+    """
     options = transport.get_security_options()
     options.key_types = usable_algorithms(options.key_types, known) or options.key_types
 

@@ -20,7 +20,7 @@ _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?\.?")
 
 
 def parse_url(text: str) -> URL:
-    """Parse an http, https or sftp URL without normalising it, which would break a signed URL.
+    """Parse an http, https or sftp URL as it is, because normalising would break a signed URL.
 
     :raises BlixardError: INVALID_ARGUMENT, field ``url``. The message quotes at most the scheme,
         because the rest of the URL may contain a secret.

@@ -69,7 +69,7 @@ class _PaddedExport:
 
 
 class NbdServer:
-    """Serves `export` under any name until closed.
+    """Serves `export` until closed, whichever export name the client requests.
 
     :param listener: the descriptor of a listening socket, which this object then owns.
     """

@@ -31,8 +31,8 @@ FAILED_READS_MAX = 64
 class StreamReader:
     """Implements `blixard.images.streaming.nbd_server.Export`. Blocking and thread-safe.
 
-    The reader outlives transfers, because the daemon replaces a failed transfer with a new
-    transfer.
+    The reader looks up the image's current transfer for each read, because the daemon replaces a
+    failed transfer with a new transfer.
     """
 
     def __init__(self, swarm: Swarm, order: StreamOrder) -> None:
@@ -143,8 +143,8 @@ class StreamReader:
         Chunks are verified only against the manifest (the list of chunk hashes), so the manifest
         must be trustworthy. The transfer's manifest could be forged: any node can register a second
         image in the cluster state with the same SHA-256 and a different manifest. A manifest is
-        therefore trusted only if two nodes have confirmed it, or if the daemon has named it in
-        `trusted_manifest`.
+        therefore trusted only if two nodes have verified it against the image's SHA-256, or if the
+        daemon has named it in `trusted_manifest`.
         """
         digest = fetch.manifest_digest
         return bool(digest) and (fetch.is_confirmed or digest == self._order.trusted_manifest)

@@ -25,8 +25,8 @@ That time depends on latency and not on bandwidth, so the estimate excludes it.
 class BandwidthEstimator:
     """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
-    The estimate never rises, because a link that is known to be slow cannot be measured reliably
-    again. Such a link carries only small delta patches instead of plain data.
+    The estimate never rises. Once a link is known to be slow, it carries small delta patches
+    instead of plain data, which is too little traffic for another reliable measurement.
     """
 
     def __init__(self) -> None:

@@ -52,9 +52,9 @@ class Contacts:
     :param holders: the nodes that have the complete image.
     :param others: the nodes that are also fetching the image, most preferred first.
     :param distant: the nodes in other regions.
-    :param distant_from: the time before which those nodes are not dialled. Distant nodes accept a
-        limited number of connections. The delay leaves those connections to the nodes that are
-        chosen to fetch the image into this region.
+    :param distant_from: the earliest time at which distant nodes are dialled. Only some nodes of a
+        region are chosen to fetch the image from other regions. The rest wait, so that they do not
+        use up the limited number of connections that distant nodes accept.
     """
 
     def __init__(

@@ -3,7 +3,7 @@
 `blixard.images.swarm.planner` fetches the complete image in the background, in pieces of up to 1
 MiB. That background transfer is called the *fill*. A boot reads a few percent of an image in small,
 scattered ranges, so whole pieces would more than double the data that a guest waits for. This
-planner requests chunks instead, in this order:
+module requests single chunks (64 KiB) instead, in this order:
 
 1. Chunks that a read is waiting for.
 2. Chunks that follow a read (read-ahead).
@@ -11,11 +11,14 @@ planner requests chunks instead, in this order:
    `blixard.images.swarm.trace_sharing` divides these chunks among the nodes that boot at the same
    time.
 
-A neighbour is a peer that this node fetches from. After an urgent request, a neighbour delays all
-non-urgent requests for a while. All three kinds of request are therefore marked as urgent. The fill
-pauses while a guest needs missing chunks, because an urgent chunk cannot overtake fill data that is
-already in a socket buffer. While a guest is still reading the chunks of the boot trace, the fill is
-throttled, because compressing and verifying the fill's data would take CPU time from the boot.
+A neighbour is a peer that this node fetches from. Requests of the first kind are marked as urgent.
+So are the other two kinds, because a neighbour that gets an urgent request delays all non-urgent
+requests for a while.
+
+The fill pauses while a guest needs missing chunks, because an urgent chunk cannot overtake fill
+data that is already in a socket buffer. While a guest is still reading the chunks of the boot
+trace, the fill is throttled, because compressing and verifying the fill's data would take CPU time
+from the boot.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ BOOT_IDLE_SECONDS = 20.0
 A boot also counts as finished once the guest has read `BOOTED_FRACTION` of the trace.
 """
 TRICKLE_SECONDS = 2.0
-"""During a boot, pieces are requested at this interval, so that the transfer shows progress."""
+"""During a boot, the fill still requests pieces at this interval, so that it shows progress."""
 FILL_PRIORITY_SECONDS = 120.0
 """Guest reads have priority over the fill only for this long after the first read.
 

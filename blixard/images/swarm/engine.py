@@ -29,7 +29,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 
 MANIFEST_WAIT_SECONDS = 10.0
-"""How long a reader waits for a local fetch of the same image to obtain its manifest."""
+"""How long a reader is kept waiting while this node's own fetch still lacks the manifest."""
 
 
 class Swarm:
@@ -158,7 +158,8 @@ class Swarm:
     def _manifest(self, shared: SharedImage, kinds: Sequence[HashKind]) -> Manifest:
         """Return a manifest of the image that uses one of the hash algorithms in `kinds`.
 
-        The division of the image into chunks is the same for all algorithms.
+        The result may use another algorithm than `shared.manifest`. `shared` can still serve the
+        data, because the division into chunks is the same for all algorithms.
 
         :raises BlixardError: if the stored image is absent or damaged. The error is also raised if
             the image is still being fetched with a manifest whose algorithm is not in `kinds`.

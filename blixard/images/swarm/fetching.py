@@ -51,7 +51,7 @@ STALL_SECONDS = 15.0
 DISTANT_STALL_SECONDS = 180.0
 """Replaces `STALL_SECONDS` for a neighbour in another region.
 
-Many connections share the network link between two regions, so a piece may take minutes.
+Many connections share the bandwidth between two regions, so a piece may take minutes.
 """
 MANIFEST_SECONDS = 5.0
 """How long to wait for a holder's manifest before asking the other fetching nodes."""
@@ -194,7 +194,8 @@ class ImageFetch:
 
     def _check_sources(self, now: float) -> None:
         """Raise UNAVAILABLE if no node is left that could provide a missing piece."""
-        # Count at most a few ticks: a longer gap means that this process was paused, not the peers.
+        # Count at most a few ticks: a longer gap means that this process was paused, and says
+        # nothing about the peers.
         self._seconds_without_source += min(now - self._sources_checked_at, 8 * TICK_SECONDS)
         self._sources_checked_at = now
         if self._is_opening or (self._state is not None and self._state.planner.has_source):
@@ -495,6 +496,7 @@ class ImageFetch:
         if pieces and node in self._distant:
             state.intake.shared.claim(pieces)
             if any(not planner.region.own_share >> piece & 1 for piece in pieces):
-                # Some of these pieces were assigned to other nodes of this region. Tell those nodes
-                # at once, before they request the same pieces.
+                # Each node of this region fetches its own share of the pieces from other regions,
+                # and some of these pieces are in other nodes' shares. Tell those nodes at once,
+                # before they request the same pieces.
                 state.intake.shared.announce()

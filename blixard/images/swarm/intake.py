@@ -96,7 +96,7 @@ class PieceReceiver:
         return new_bytes
 
     def saved_pieces(self, message: m.PieceData | m.Patches, network_bytes: int) -> float:
-        """Return the network traffic that a message saved by using patches, in units of pieces."""
+        """Return the bytes that a message saved by using patches, divided by the piece size."""
         if isinstance(message, m.PieceData):
             return 0.0
         pieces = self.shared.pieces

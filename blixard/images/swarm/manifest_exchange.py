@@ -14,7 +14,7 @@ class InvalidPeerDataError(Exception):
 
 
 def send_manifest(link: Link, manifest: Manifest) -> None:
-    """Send the manifest that `Begin` requested.
+    """Send the manifest that the peer requested in its first message, `Begin`.
 
     :raises LinkBrokenError: if the link has ended.
     """

@@ -21,7 +21,7 @@ from blixard.images.formats.manifest import HashKind
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
-"""A node name received from a peer. The length is limited because it is sent to other peers."""
+"""A node name received from a peer. Its length is limited because names are passed on to peers."""
 
 
 REASON_CHARACTERS_MAX = 300
@@ -43,7 +43,7 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Begin(Message, tag=0, frozen=True):
     """The first message of the fetching side.
 
-    :param manifest: whether the manifest is requested. If not, `RequestPieces` follows directly.
+    :param manifest: whether the serving side must send the manifest first.
     :param place: the serving node's index in the fetching side's list of holders. `places` is the
         length of that list. The index lets each holder start with different pieces.
     :param kinds: the accepted hash algorithms for the manifest. Older Blixard versions, which
@@ -108,9 +108,9 @@ class HavePieces(Message, tag=5, frozen=True):
         and announces more as the fetching side reports received pieces in `RequestPieces`.
     :param claimed: the pieces that the sender has requested from another region; see
         `blixard.images.swarm.regions`. Older Blixard versions ignore this field.
-    :param chunks: the chunks that the sender has fetched for a guest, as in `RequestPieces`. They
-        can be requested although their piece is incomplete. Older Blixard versions ignore this
-        field.
+    :param chunks: single chunks that the sender has fetched because a guest is reading the image,
+        as pairs of a piece and a bit mask. These chunks can be requested although their piece is
+        incomplete. Older Blixard versions ignore this field.
     """
 
     pieces: tuple[int, ...]

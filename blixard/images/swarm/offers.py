@@ -110,7 +110,7 @@ class SuperSeeder:
         self._offered = 0
         self._unrelayed: dict[str, dict[int, float]] = {}  # reader -> piece -> time of the offer
         self._late = 0  # pieces not relayed in time and not yet offered again
-        # The late pieces that were offered to a reader that has relayed other pieces.
+        # The late pieces whose reader has relayed other pieces, and so may still relay these.
         self._late_at_relayers = 0
         self._round_at = 0.0  # the time of the last offer
         self._relay_seconds = INITIAL_RELAY_SECONDS

@@ -25,7 +25,8 @@ class OnDemand:
     `planner` may be used only while holding `changed`.
 
     :param changed: the fetch's condition variable, which guards `fill`, `sharing` and `links`.
-    :param fill: the fetch's planner, which knows the pieces that each neighbour has.
+    :param fill: the planner of the background transfer, which knows the pieces that each neighbour
+        has.
     :param links: the fetch's links, by neighbour.
     """
 
@@ -85,7 +86,8 @@ class OnDemand:
         with self._changed:
             now = time.monotonic()
             self.planner.record_answer(node, now)
-            # Announce single chunks only if they may have been fetched for a guest. The complete
+            # Announce single chunks to peers only if they may have been fetched for a guest: either
+            # the background transfer is paused, or the piece is still incomplete. The complete
             # pieces of the background transfer are announced separately.
             if self.planner.pauses_fill(now) or self._intake.missing_chunks(piece):
                 self._intake.shared.add_chunks(piece, chunks)

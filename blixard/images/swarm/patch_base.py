@@ -26,7 +26,7 @@ INDEXED_BYTES_MAX = 4 << 30
 class PatchBase:
     """A base image for patches. A background thread builds its similarity index.
 
-    :param shared: the image, with a reference that `close` releases.
+    :param shared: the open image, which the caller has acquired. `close` releases it.
     :raises OSError: on a disk error.
     """
 
@@ -74,7 +74,8 @@ class PatchBase:
 class PatchBaseCache:
     """Caches the most recently used base image and its index.
 
-    :param open_image: returns a stored image with a reference held, or raises BlixardError.
+    :param open_image: opens and acquires the stored image with the given SHA-256, or raises
+        BlixardError.
     """
 
     def __init__(self, open_image: Callable[[str], SharedImage]) -> None:

@@ -32,7 +32,7 @@ from blixard.images.swarm import messages as m
 from blixard.model.errors import BlixardError
 
 _PART_BYTES_MIN = 512
-"""Limits the patches in one message to about one per this many bytes of the image.
+"""The patches in one message must yield at least about this many bytes each, on average.
 
 Without this limit, a short message with very many patches could cause hours of work.
 """
@@ -43,7 +43,8 @@ class PatchDecoder:
 
     `is_used` is true once any patch has arrived. The network is then known to be slow, so new links
     request patches from the start. `zlib_fingerprint` identifies this node's zlib to peers, and
-    becomes 0 once recompression has failed.
+    becomes 0 once recompression has failed. Peers on new links then send no patches that need
+    recompression.
 
     :param bases: the stored images that patches may refer to.
     """

@@ -39,16 +39,16 @@ _SKIPPED_PIECES_MAX = 15
 """The maximum number of consecutive pieces that are sent without an attempt to patch them.
 
 Patching can fail to shrink a piece, for example if the data is already compressed. The encoder then
-skips patching for the next pieces. The number of skipped pieces doubles with each consecutive
-failure.
+skips patching for the next pieces. The number of skipped pieces roughly doubles with each
+consecutive failure.
 """
 
 
 class PatchEncoder:
     """Decides whether one reader gets patches, and creates them.
 
-    :param find_base: returns one of the given images with a reference held, or None if this node
-        has none of them.
+    :param find_base: takes the SHA-256 hashes of the reader's base images. Returns one of those
+        images, which `close` releases, or None if this node has none of them.
     """
 
     def __init__(
