@@ -44,7 +44,10 @@ class PieceLayout:
         return range(start, min(start + self.chunks_per_piece, self.chunk_count))
 
     def selected_chunks(self, piece: int, chunks: int) -> list[int]:
-        """Return the chunk indexes that a bit mask selects in a piece (lowest bit: first chunk)."""
+        """Return the chunk indexes that the mask `chunks` selects.
+
+        Bit 0 stands for the piece's first chunk.
+        """
         return [
             chunk for position, chunk in enumerate(self.chunks_of(piece)) if chunks >> position & 1
         ]

@@ -7,7 +7,8 @@ to only one node, which then passes the piece on.
 Each neighbour has as many outstanding requests as it can serve in `AHEAD_SECONDS`, so a faster
 neighbour gets more requests. The rarest pieces come first, because they have the fewest sources.
 When no unrequested piece is left, overdue pieces are also requested from another neighbour, and the
-first answer is used. `blixard.images.swarm.regions` limits the requests to other regions.
+first answer is used. `blixard.images.swarm.regions` limits the requests to other regions, and
+assigns each node a share of the pieces to fetch into its region.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from blixard.images.swarm.token_bucket import TokenBucket
 AHEAD_SECONDS = 0.5
 """Each neighbour is sent enough requests to keep it busy for this long."""
 WINDOW_PIECES_MAX = 64
-"""The maximum number of outstanding requests per neighbour."""
+"""The maximum size of a neighbour's window (the number of requests kept outstanding)."""
 REFILL_FRACTION = 0.75
-"""More is requested when a neighbour's outstanding requests fall to this fraction of the limit."""
+"""More pieces are requested once the outstanding requests fall to this fraction of the window."""
 OVERDUE_FACTOR = 3.0
 """A piece is overdue after this multiple of the usual latency."""
 OVERDUE_SECONDS_MIN = 0.5
@@ -42,13 +43,13 @@ DISTANT_AHEAD_SECONDS = 2.0
 """Like `AHEAD_SECONDS`, but for all neighbours in other regions (distant neighbours) together.
 
 Those neighbours share one network link. On a very slow link, many simultaneous requests would each
-get so little bandwidth that every neighbour would seem stalled.
+get so little bandwidth that every neighbour would seem unresponsive.
 """
 SPREAD_PIECES = 256
-"""Each node picks at random within a window of this many pieces.
+"""A node picks a piece at random, within this distance of the first candidate piece.
 
 Nodes thus get different pieces, which they can exchange. A super-seeding neighbour is asked for its
-pieces in order.
+pieces in order instead, because that neighbour already offers different pieces to each node.
 """
 
 
@@ -178,9 +179,10 @@ class RequestPlanner:
         return chosen
 
     def has_enough_requests(self, node: str) -> bool:
-        """Return whether the next request can be delayed, because batched requests are cheaper.
+        """Return whether further requests to a neighbour can wait, to be sent as one batch.
 
-        A request can be delayed if the neighbour is busy and has more unrequested pieces.
+        A batch is cheaper than single requests. Requests can wait if the neighbour is still busy
+        and offers missing pieces that have not been requested yet.
         """
         neighbour = self.neighbours[node]
         unrequested = neighbour.available_pieces & self.missing & ~self._requested
@@ -219,7 +221,7 @@ class RequestPlanner:
         return others
 
     def record_chunks(self, node: str, now: float) -> None:
-        """Record that a neighbour has sent part of a piece, and is therefore not stalled."""
+        """Record that a neighbour has sent part of a piece, which restarts its timeout."""
         self.neighbours[node].last_delivery_at = now
 
     def mark_super_seeding(self, node: str, now: float) -> None:

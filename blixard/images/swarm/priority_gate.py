@@ -12,7 +12,7 @@ URGENT = 0
 QUIET_SECONDS = 0.2
 """A transfer may send once no higher-priority transfer has sent for this long."""
 DELAY_SECONDS_MAX = 1.0
-"""The maximum delay per piece, which prevents starvation."""
+"""The maximum delay per piece of an image, so that low-priority transfers do not starve."""
 
 
 def priority_rank(priority: Priority) -> int:

@@ -41,7 +41,7 @@ class ProgressTracker:
         self._advanced_at = time.monotonic()
 
     def record_link(self, node: str, carrier: Carrier) -> None:
-        """Record how a new link to a node is carried: directly, or forwarded by the daemons."""
+        """Record which transport a new link to a source node uses."""
         self._carriers[node] = carrier
 
     def record_received(self, node: str, network_bytes: int) -> None:

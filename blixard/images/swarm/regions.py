@@ -29,14 +29,15 @@ Claims expire because the claiming node may have failed.
 SUPPLIER_SECONDS = 5.0
 """How long a node waits for data from nearby nodes before it fetches from other regions itself.
 
-A holder pauses its offers while it waits for nodes to pass pieces on to each other (see
-`blixard.images.swarm.offers`). This time exceeds the longest such pause.
+A healthy holder can be silent for a while: it offers no new pieces while it waits for nodes to pass
+earlier pieces on to each other (see `blixard.images.swarm.offers`). This value exceeds the longest
+such pause.
 """
 IMPORTERS_MAX = 8
 """The maximum number of nodes in a region that get a share of the pieces.
 
-These nodes must see each other's claims. A node sees only the claims of the nodes that it is
-connected to, and the number of its connections is limited.
+The number is limited because these nodes must see each other's claims. A node sees only the claims
+of the nodes that it is connected to, and the number of its connections is limited.
 """
 
 
@@ -59,10 +60,11 @@ class RegionPlan:
     """One node's view of what its region fetches from other regions. Times are in seconds.
 
     :param own_share: the pieces to fetch first.
-    :param suppliers: the nearby nodes that are expected to provide the image if this node has no
-        share. This node then fetches from other regions only if the suppliers fail.
+    :param suppliers: for a node without a share, the nearby nodes that are expected to provide the
+        image. Such a node fetches from other regions only if the suppliers fail.
     :param prefers_holders: whether to ignore distant nodes with an incomplete image as long as a
-        distant holder responds. Only a holder can send a compressed image as small patches.
+        distant holder responds. Only a holder can send a compressed image as small patches (deltas
+        against a similar image).
     """
 
     def __init__(

@@ -21,7 +21,8 @@ QUEUED_REQUESTS_MAX = 10_000
 POLL_SECONDS = 0.5
 """How often an idle session checks for new pieces to offer.
 
-Polling is needed because no event signals that an offer to another reader has timed out.
+A piece may be offered to only one reader at first, and to other readers after a timeout. No event
+signals that timeout, so the session polls.
 """
 
 

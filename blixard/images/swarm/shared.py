@@ -27,8 +27,9 @@ SUPER_SEEDED = (Locality.NEARBY, Locality.DISTANT_ALONE)
 Super-seeding offers each piece to only one reader of a group, which passes the piece on.
 
 Each group is super-seeded separately, because readers in this region would not fetch a piece from a
-reader in another region. Readers with `Locality.DISTANT` are not super-seeded. They see all pieces,
-and divide them among the nodes of their region.
+reader in another region. A `DISTANT_ALONE` reader is the only node of its region that fetches the
+image. `DISTANT` readers have other such nodes in their region, and are not super-seeded: they see
+all pieces, and divide the pieces among themselves.
 """
 
 
@@ -82,7 +83,7 @@ class SharedImage:
             self._chunk_arrivals.append((piece, new))
 
     def chunks_since(self, known_count: int) -> list[tuple[int, int]]:
-        """Return what `add_chunks` has recorded after its first ``known_count`` records."""
+        """Return the (piece, chunk mask) pairs that were added after the first ``known_count``."""
         return self._chunk_arrivals[known_count : known_count + ANNOUNCED_PIECES_MAX]
 
     def has_chunks(self, piece: int, chunks: int) -> bool:

@@ -19,7 +19,7 @@ from blixard.images.swarm.pieces import PieceLayout
 WAIT_SECONDS = 2.0
 """How long this node waits for another node to fetch a chunk that is assigned to that node.
 
-Pieces are assigned only to nodes that have announced chunks within this time.
+This is also how long a peer remains eligible for assignments after it last announced chunks.
 """
 
 
@@ -32,7 +32,7 @@ class TraceSharing:
     def __init__(self, node: str, layout: PieceLayout) -> None:
         self._node = node
         self._layout = layout
-        self._chunks: dict[str, dict[int, int]] = {}  # neighbour -> piece -> chunk mask
+        self._chunks: dict[str, dict[int, int]] = {}  # peer -> piece -> chunk mask
         self._announced_at: dict[str, float] = {}
         self._deferred_at: dict[int, float] = {}
 
@@ -45,12 +45,12 @@ class TraceSharing:
         self._announced_at[node] = now
 
     def leave(self, node: str) -> None:
-        """Forget a neighbour whose link has ended."""
+        """Forget a peer whose link has ended."""
         self._chunks.pop(node, None)
         self._announced_at.pop(node, None)
 
     def has(self, node: str, chunk: int) -> bool:
-        """Return whether a neighbour has announced a chunk."""
+        """Return whether a peer has announced a chunk."""
         piece, position = divmod(chunk, self._layout.chunks_per_piece)
         return node in self._chunks and bool(self._chunks[node].get(piece, 0) >> position & 1)
 

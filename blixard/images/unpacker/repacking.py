@@ -24,8 +24,8 @@ _UNPACK_HINT = "unpack it, and import the .ova or .ovf file that it contains"
 def write_tar(source: IO[bytes], form: SourceFormat, target: int, limit: int) -> None:
     """Write the archive into the empty file `target`, with holes for zeros.
 
-    If the content is not a tar archive, writing stops after its first bytes. Those bytes are
-    enough for the caller to identify the content.
+    If the decompressed data turns out not to be a tar archive, only the beginning of the data is
+    written. That is enough for the caller to identify the format.
 
     :raises BlixardError: INVALID_ARGUMENT if the source is damaged.
     :raises OSError: on a file error; EFBIG if the output exceeds `limit` bytes.

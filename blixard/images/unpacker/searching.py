@@ -147,8 +147,9 @@ class DiskSearch:
     ) -> None:
         """Search a file recursively.
 
-        :param name: the archive member's name, or None if the content is not in an archive. Such
-            content must be a disk or contain one.
+        :param name: the archive member's name, or None if the content is not in an archive. An
+            archive member may be an unrelated file, but any other content must be a disk or contain
+            a disk.
         """
         try:
             form = containers.recognise(content.header)

@@ -1,10 +1,12 @@
 """Decompresses an xz file on several cores, by running the `xz` program (5.4 or newer).
 
-Python's lzma module has only a single-threaded decoder. `xz -T0`, the default since 5.6, writes
-many blocks, which can be decoded in parallel. A file with a single block still uses one thread.
+Python's lzma module has only a single-threaded decoder. A file that was compressed with `xz -T0`,
+the default since 5.6, has many blocks, which can be decoded in parallel. A file with a single block
+still uses one thread.
 
-The program inherits the unpacker's user, resource limits and Landlock rules, and is killed when the
-unpacker ends. The program receives the source file, but never the target file.
+This code runs in the unpacker, a sandboxed process. xz inherits the unpacker's user, resource
+limits and Landlock rules, and is killed when the unpacker ends. xz reads the compressed file and
+writes to a pipe; it never receives the unpacker's output file.
 """
 
 from __future__ import annotations
@@ -24,8 +26,9 @@ from blixard.dataplane.sidecar.confinement import die_with_parent
 PROGRAM = shutil.which("xz")
 THREADS_MAX = 8
 
-# The memory limit is for all decoder threads together. Large blocks reduce the number of threads.
-# Without --quiet, xz can print a warning per stream, and block when its stderr pipe is full.
+# The memory limit is for all decoder threads together. With large blocks, xz uses fewer threads to
+# stay within the limit. Without --quiet, xz can print a warning per stream, and block when its
+# stderr pipe is full.
 _OPTIONS = (
     "--decompress",
     "--format=xz",
