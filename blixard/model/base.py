@@ -8,6 +8,7 @@ import msgspec
 class Value(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, gc=False):
     """An immutable value. Mappings inside it are never mutated after construction.
 
-    Instances are not tracked by the garbage collector. An immutable value cannot be part of a
-    reference cycle, and scanning 100,000 records would block the process for a second.
+    Instances are not tracked by the garbage collector. This is safe because an immutable value
+    cannot be part of a reference cycle. If instances were tracked, scanning 100,000 records would
+    block the process for a second.
     """

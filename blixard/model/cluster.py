@@ -72,7 +72,7 @@ class MemberState(StrEnum):
     """A member's state as the leader sees it. Other nodes know only their own state."""
 
     JOINING = "joining"  # admitted, but not yet in the Raft configuration
-    CATCHING_UP = "catching_up"  # lacks more log entries than are in flight to the member
+    CATCHING_UP = "catching_up"  # lacks log entries beyond those already being sent to it
     READY = "ready"
     UNREACHABLE = "unreachable"
     UNKNOWN = "unknown"  # the responding node is not the leader, or the member is an agent node
@@ -83,7 +83,7 @@ class MemberClock(Value, frozen=True):
 
     `ahead_ms` is how far the clock is ahead of the majority of voters. If the voters disagree, the
     reference is the clock of the responding node. `wrong` is true if a majority of voters agree on
-    a different time; a member with a wrong clock accepts no changes.
+    a different time; a member with a wrong clock rejects write requests.
     """
 
     ahead_ms: int = 0
@@ -96,9 +96,9 @@ class Member(Value, frozen=True):
     `leads` is whether the member is the Raft leader. `role` is the desired role, and `votes` is
     whether the member currently has a vote. `missing_entries` is the number of log entries that the
     member lacks. `clock` is None if the responding node does not know the skew. `witness` is true
-    for a member that only votes and runs no VMs. `relays` are the URLs at which other members can
-    reach the member by its `peer_id`. `no_tcp_path_to` names the nodes that the member cannot
-    migrate or replicate VMs to, for lack of a direct TCP path.
+    for a member that only votes and runs no VMs. `peer_id` is the member's public key. `relays` are
+    the URLs of relay servers that forward traffic to that peer ID. `no_tcp_path_to` names the nodes
+    that the member cannot migrate or replicate VMs to, for lack of a direct TCP path.
     """
 
     name: str = ""

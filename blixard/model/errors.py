@@ -1,7 +1,7 @@
 """Defines the only error type that crosses layers.
 
-Programs decide what to do from the code, the field and the reason. The message is for people, and
-its wording may change. Each transport has one table that maps the codes to its own status (HTTP
+Programs decide what to do from an error's `code`, `field` and `reason`. The message is for people,
+and its wording may change. Each transport has one table that maps the codes to its own status (HTTP
 status, gRPC status code). Third-party exceptions (libvirtError, a driver's OSError) never leave the
 package in which they were raised.
 """
@@ -54,7 +54,7 @@ class Reason(StrEnum):
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides
     OFFLINE_ONLY = "offline_only"  # the VM cannot be migrated live
     NO_DIRECT_PATH = "no_direct_path"  # migration or replication lacks a TCP path between nodes
-    STORE_KEY_MISMATCH = "store_key_mismatch"  # a backup store needs another key, or no key
+    STORE_KEY_MISMATCH = "store_key_mismatch"  # wrong, missing or unneeded backup encryption key
     FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters

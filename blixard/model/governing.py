@@ -45,9 +45,10 @@ class Amounts(Value, frozen=True):
 
 
 class BackupAmounts(Value, frozen=True):
-    """A tenant's backup usage or limits for each backup store. In a limit, 0 means unlimited.
+    """A tenant's backup usage or limits. In a limit, 0 means unlimited.
 
-    `backup_mib` is the total size of the disks in these backups.
+    A limit applies to each backup store separately. `backup_mib` is the total size of the disks in
+    the backups.
     """
 
     backups: int = 0

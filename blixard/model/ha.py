@@ -1,7 +1,7 @@
 """High availability (HA): a VM's settings, and the public views of leases and automatic failover.
 
-A node holds a *lease* that it renews through the log. A VM is *armed* while its node has promised
-to fence the guest when the lease ends. Only an armed VM fails over automatically.
+A node holds a *lease* that it renews through the Raft log. A VM is *armed* while its node has
+promised to fence the guest when the lease ends. Only an armed VM fails over automatically.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ MAX_LOSS_SECONDS_MAX = 7 * 86_400
 VOTERS_MIN = 3
 """With fewer voters, the loss of one host is also the loss of the quorum."""
 SHUTDOWN_LEASES = 10
-"""How long armed guests may run after their host announces a shutdown, in lease durations."""
+"""For how many lease durations armed guests may run after their host announces a shutdown."""
 
 
 class HaMode(StrEnum):

@@ -12,9 +12,9 @@ class HostCpu(Value, frozen=True):
     are available features that the model lacks, and `missing` are features of the model that are
     unavailable. `models` are the model names that the node's libvirt knows. All lists are sorted.
 
-    `signature` is the processor's family, model and stepping; '' under emulation. A guest sees the
-    signature if it uses the host's CPU. `address_bits` is the physical address width, which limits
-    guest memory; 0 if QEMU determines it.
+    `signature` is the processor's family, model and stepping; '' under emulation. A guest sees this
+    signature if the guest is configured with the host's CPU. `address_bits` is the physical address
+    width, which limits guest memory; 0 if QEMU determines it.
     """
 
     vendor: str

@@ -30,8 +30,9 @@ class Placing(Value, frozen=True):
 
     `replicas` is the minimum number of replicas; 0 uses the cluster's image rules. `pins` and
     `prefetch` are sorted node selectors: a node name, a label as ``KEY=VALUE``, or ``*`` for all
-    nodes. A pinned replica stays until it is unpinned. A node name is removed from `prefetch` once
-    that node has the replica. Labels and ``*`` stay, so they also apply to nodes that join later.
+    nodes. A pinned replica stays until it is unpinned. `prefetch` fetches a replica without pinning
+    it. A node name is removed from `prefetch` once that node has the replica. Labels and ``*`` stay
+    in the list, so they also apply to nodes that join later.
     """
 
     replicas: int = 0
@@ -53,8 +54,9 @@ class ImageRules(Value, frozen=True):
     `replicas` is the number of replicas per image. `predict` prefetches images that a node is
     likely to need. A replica is unneeded if no VM or placement requires it. An unneeded replica is
     evicted after `unused_days` without a VM start. An unneeded replica is also evicted once its
-    image has at least `versions` newer versions. In both fields, 0 disables the rule. Regardless of
-    these rules, an unneeded replica is evicted when the image store is full.
+    image has at least `versions` newer versions. Setting `unused_days` or `versions` to 0 disables
+    that rule. Regardless of these rules, an unneeded replica is evicted when the image store is
+    full.
 
     `streaming` lets a new VM start while its image arrives, unless the VM's spec says otherwise.
     """
@@ -72,7 +74,7 @@ class SourceFile(Value, frozen=True):
     The file is recorded only if it differs from the stored image, or if its SHA-512 is known.
 
     `form` names the container formats, such as ``vmdk in tar``; '' if the file is the image itself.
-    `sha512` is set if it was verified.
+    `sha512` is set if the import verified the file against a SHA-512.
     """
 
     form: str = ""

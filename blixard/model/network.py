@@ -1,6 +1,7 @@
 """Defines cluster networks: the networks that the cluster state describes for all nodes.
 
-The other networks are the built-in ones, and those in a node's settings.
+VMs can also use the built-in networks and the networks in a node's settings, which this module does
+not cover.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class NetworkSpec(Value, frozen=True):
 
     @property
     def wiring(self) -> dict[str, object]:
-        """The fields that determine a host's devices.
+        """The fields that determine which network devices each host creates.
 
         These fields are fixed while VMs use the network.
         """

@@ -42,7 +42,7 @@ class OperationState(StrEnum):
 ENDED = frozenset({OperationState.COMPLETED, OperationState.FAILED, OperationState.CANCELLED})
 """The terminal states."""
 BEFORE_SWITCH = frozenset({OperationState.PREPARING, OperationState.TRANSFERRING})
-"""The states in which an operation can be aborted without data loss."""
+"""The states before the switchover, in which an operation can be aborted without data loss."""
 
 
 class MigrationWay(StrEnum):
@@ -184,9 +184,9 @@ class OperationRecord(Value, frozen=True):
     """An operation in the replicated state.
 
     Without a `plan`, the operation migrates one VM from `source` to `target`, and the source node
-    drives it. With a `plan`, the operation covers several VMs, and the leader drives it. In that
-    case, `source` is the drained node, and `target` is the node to which VMs return. `part_of` is
-    the parent operation of a migration.
+    drives it. With a `plan`, the operation covers several VMs, and the leader drives it. For a
+    drain, `source` is the drained node. When VMs migrate back, `target` is the node to which they
+    return. `part_of` is the parent operation of a migration.
 
     `vm` is the VM's UUID. `name` is the VM's name, and `epoch` is the epoch of the source's run
     permit. Both are recorded when the operation starts. `notes` list the migration's consequences
@@ -198,13 +198,13 @@ class OperationRecord(Value, frozen=True):
     may resume there. `left_on` are the nodes that still have files to clean up. The VM cannot
     migrate to such a node until the cleanup is done.
 
-    `turn` is a counter of the operation's transitions. A command based on an earlier `turn` is
-    stale, even if the operation is in the same state again. In the optional fields, UNSET stands
-    for false, zero or empty.
+    `turn` is a counter of the operation's transitions. A command that carries an earlier `turn` is
+    stale, even if a retry has since returned the operation to the same state. In the optional
+    fields, UNSET stands for false, zero or empty.
 
     From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
-    `overdue` describes a missed deadline. The field is set if the leader could not end the
-    migration when the deadline passed.
+    `overdue` describes a missed deadline. The leader sets this field instead of ending the
+    migration if the guest may already have left the source.
 
     From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt. From
     ONTO_REPLICA_LEVEL on, `replica` is set if the target has a replica of the VM.

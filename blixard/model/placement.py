@@ -21,10 +21,11 @@ class Strategy(StrEnum):
 class PlacementRules(Value, frozen=True):
     """The cluster's overcommit limits and placement strategy.
 
-    `host_memory_mib` is reserved for the host on each node. `memory_per_mille` limits guest memory
-    relative to the rest of the node's memory. `cpus_per_mille` limits virtual CPUs relative to
-    physical CPUs. `free_disk_per_mille` is the share of the disk that must stay free. If `enforced`
-    is true, a request that exceeds a limit is rejected; otherwise it causes a warning.
+    `host_memory_mib` is reserved for the host on each node. `memory_per_mille` limits the total
+    guest memory, in thousandths of the memory that is not reserved. `cpus_per_mille` limits virtual
+    CPUs relative to physical CPUs. `free_disk_per_mille` is the share of the disk that must stay
+    free. If `enforced` is true, a request that exceeds a limit is rejected; otherwise it causes a
+    warning.
     """
 
     strategy: Strategy = Strategy.MOST_FREE
@@ -36,7 +37,7 @@ class PlacementRules(Value, frozen=True):
 
 
 ANY_NODE = "*"
-"""The value that removes a VM's home node (the node to which the VM returns after a drain)."""
+"""In a request, clears a VM's home node (the node to which the VM returns after a drain)."""
 
 GROUPS = ("apart", "together", "prefer_apart", "prefer_together")
 """The fields of a PlacementSpec that name groups."""

@@ -47,8 +47,8 @@ class Platform(Value, frozen=True):
     """An immutable CPU baseline: the machine type and CPU that its guests see on every node.
 
     New VMs get the baseline with the highest `number`. `machine` is the versioned QEMU machine
-    type. `cpus` has one CPU for each kind of node that the cluster had when the baseline was
-    created.
+    type. `cpus` has one CPU for each combination of accelerator and vendor that the cluster had
+    when the baseline was created.
 
     `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. The field is UNSET in
     baselines created before feature level 13. With such a baseline, interfaces have the ROM that

@@ -67,9 +67,9 @@ class PoolReport(Value, frozen=True):
 class PoolRecord(Value, frozen=True):
     """A storage pool in the replicated state. The random `id` is part of its directory's name.
 
-    `verified` lists the nodes that may use the pool. In a shared pool, a node is verified once a
-    verified node has found that node's token file (see `PoolReport`), which proves that both nodes
-    see the same file system.
+    `verified` lists the nodes that may use the pool. In a shared pool, each node after the first is
+    added once an already verified node has found the new node's token file (see `PoolReport`). This
+    proves that both nodes see the same file system.
     """
 
     spec: PoolSpec

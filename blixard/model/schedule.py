@@ -172,7 +172,10 @@ class DropSchedule(Value, frozen=True, tag="drop_schedule"):
 
 
 class BeginRun(Value, frozen=True, tag="begin_run"):
-    """Reports that a VM's node starts attempt `number` of a schedule at `expect_revision`."""
+    """Reports that a VM's node starts backup attempt `number` of a schedule.
+
+    The schedule's revision must still be `expect_revision`.
+    """
 
     schedule: str
     uuid: str

@@ -34,8 +34,9 @@ class SecurityRule(Value, frozen=True):
 class SecurityGroupSpec(Value, frozen=True):
     """The definition of a security group.
 
-    A VM accepts only the connections that an `ingress` rule of its groups allows. The VM may open
-    any connection, unless one of its groups has an `egress` rule.
+    A VM accepts only the connections that an `ingress` rule of its groups allows. Outgoing
+    connections are unrestricted if none of the VM's groups has an `egress` rule. Otherwise they
+    must match an `egress` rule.
     """
 
     name: str = ""

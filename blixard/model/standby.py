@@ -42,7 +42,7 @@ class Protect(Value, frozen=True):
 class Standby(Value, frozen=True):
     """The public view of one replica. `taken_at_ms` is 0 until the replica is complete.
 
-    `age_seconds` is the replication lag; 0 if the guest has been stopped since the checkpoint.
+    `age_seconds` is the replication lag; 0 if the guest has not run since the checkpoint.
     `late` means that the replica is incomplete, its node is unreachable, or the lag far exceeds the
     interval. `message` describes the problem. `damaged` means that the replica failed verification,
     and cannot be used until it is rebuilt.
@@ -80,9 +80,9 @@ class StandbyRecord(Value, frozen=True):
 
     :param epoch: the epoch of the run permit under which the checkpoint was taken.
     :param volumes: the sorted UUIDs of the volumes in the replica.
-    :param at_rest: '' if the guest was running at the checkpoint. Otherwise the value of
-        `VmRecord.rest` at that time, which changes when the VM starts or is modified. While the two
-        values are equal, the replica is up to date.
+    :param at_rest: '' if the guest was running at the checkpoint. Otherwise a copy of
+        `VmRecord.rest`, a token that changes when the VM starts or is modified. While `at_rest`
+        equals the VM's current token, the replica is up to date.
     :param error: why the last update failed, or what went wrong with its file system freeze.
     """
 

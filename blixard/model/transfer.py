@@ -57,8 +57,8 @@ class Source(Value, frozen=True):
 class Transfer(Value, frozen=True):
     """The transfer of one image to one node.
 
-    `done_bytes` of `total_bytes` are present and verified; both include holes. Of these,
-    `reused_bytes` came from other images on the node. `wire_bytes` came over the network.
+    `done_bytes` of `total_bytes` are present and verified; both include holes. Of the present
+    bytes, `reused_bytes` came from other images on the node. `wire_bytes` came over the network.
     """
 
     sha256: str

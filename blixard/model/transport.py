@@ -91,7 +91,7 @@ class PathKind(StrEnum):
 
 
 class PeerPath(Value, frozen=True):
-    """The path to another node, if either of the two nodes has a relay.
+    """The QUIC path to a peer. Reported only if this node or the peer has a relay server.
 
     `address` is the ``IP:PORT`` of a direct path, or the URL of the relay. `round_trip_us` is the
     path's smoothed round-trip time. `tcp_unreachable` is true if the node answers only over QUIC.

@@ -124,12 +124,12 @@ BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
 
 
 class NicSpec(Value, frozen=True):
-    """A network interface on any network. An empty `mac` is generated.
+    """A VM's network interface. If `mac` is empty, a MAC address is generated.
 
     `address` is the interface's address on nat or on a VXLAN network. In a request, UNSET means any
-    address. In a record, UNSET means that the node's DHCP server chooses, as it did before feature
-    level 9. In a record, '' means that the VM has moved from another node and cannot keep its
-    address. The VM's current node must then assign a new address.
+    address. In a stored VM, UNSET means that the node's DHCP server chooses, as it did before
+    feature level 9. A stored '' means that the VM has moved from another node and cannot
+    keep its address. The VM's current node must then assign a new address.
 
     `forwards` are the host ports that are forwarded to the interface on network nat; UNSET if there
     are none.

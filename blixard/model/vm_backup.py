@@ -37,9 +37,9 @@ class VmBackup(Value, frozen=True):
     read. `quiesced` means that the guest was stopped or had frozen its file systems. `schedule` is
     the schedule that took the backup; '' for a manual backup.
 
-    `damage` explains why the backup cannot be restored. The field is set only in lists, and only if
-    damage is known. It must stay UNSET in the manifest that the backup store keeps, because version
-    0.10.0 rejects a manifest with unknown fields.
+    `damage` explains why the backup cannot be restored. The field is set only when backups are
+    listed, and only if damage is known. It must stay UNSET in the manifest that the backup store
+    keeps, because version 0.10.0 rejects a manifest with unknown fields.
     """
 
     id: str = ""
@@ -69,8 +69,8 @@ class VmBackupStore(Value, frozen=True):
     `damaged_packs` count the known damage; a pack is a file of backup data. `scrubbed_at_ms` is
     when the last scrub (periodic verification) finished, or 0.
 
-    `encrypted` means that the node is configured with a key for the store. `key_id` identifies that
-    key; it is '' until the node has opened the store successfully with the key.
+    `encrypted` means that the node is configured with an encryption key for the store. `key_id`
+    identifies that key; it is '' until the node has opened the store successfully with the key.
     """
 
     name: str = ""

@@ -61,7 +61,8 @@ class FieldType(StrEnum):
 class Field(Value, frozen=True):
     """One row of the table. `minimum` and `maximum` bound an integer, or a text's size in bytes.
 
-    `change` is for documentation; :func:`change_of` gives the effect of a specific change.
+    `change` is when a change normally takes effect, as the documentation states it;
+    :func:`change_of` also covers the exceptions.
     `redefines` marks a field that is part of the domain definition but can change live.
     `changes_from_level` is the first feature level at which the field may be changed. When a log
     entry of a lower level is applied, the field still counts as immutable.

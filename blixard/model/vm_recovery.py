@@ -38,7 +38,7 @@ class VmRecovery(Value, frozen=True):
     """The public view of a failover.
 
     Data that the guest wrote after `copy_at_ms` is lost. `notes` lists any other losses. `starts`
-    means that the guest is started on the target. `off_since` means that the guest has been stopped
+    means that the guest is started on the target. `off_since` means that the guest has not run
     since `copy_at_ms`, as confirmed by the VM's node. The guest has then written nothing that the
     replica lacks. `from_pool` means that the VM keeps its disks on shared pools, and loses nothing.
     """
@@ -69,10 +69,10 @@ class OldDiskRecord(Value, frozen=True):
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
 
-    `paths` lists the disk files, and is empty until the node has set the files aside, by moving
-    them out of the VM's paths. While `paths` is empty, the node may still have the VM's domain, and
-    even a running guest. `split_brain_at_ms` is when the node reported that this guest was still
-    running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
+    The node sets the disk files aside by moving them to a separate directory. `paths` lists their
+    new locations, and is empty until then. While `paths` is empty, the node may still have the VM's
+    domain, and even a running guest. `split_brain_at_ms` is when the node reported that this guest
+    was still running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
     """
 
     id: str
@@ -122,7 +122,7 @@ class OldDisk(Value, frozen=True):
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
     """Fails a VM over: assigns the VM and its run permit to `node`.
 
-    That node has a replica, or the shared pool of the root disk.
+    That node has either a replica of the VM or access to the shared pool that holds the root disk.
 
     `host_is_off` is an operator's confirmation that the VM's host is fenced. Without that
     confirmation, the VM's node must have reported that the disks are lost and that no guest runs on

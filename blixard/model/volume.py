@@ -27,9 +27,9 @@ class Volume(Value, frozen=True):
     """The public view of a volume.
 
     `size_mib` is the requested size, and `seen_mib` is the size of the file; they differ until a
-    resize completes. `attached_to` is the VM that has the volume, or whose guest has not released
-    it yet. `pool` is the requested storage pool, and `current_pool` holds the file; they differ
-    until a move completes.
+    resize completes. `attached_to` is the VM to which the volume is attached; after a detach, the
+    field stays set until the guest releases the volume. `pool` is the requested storage pool, and
+    `current_pool` holds the file; they differ until a move completes.
     """
 
     name: str = ""

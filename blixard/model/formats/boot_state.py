@@ -14,10 +14,10 @@ STATE_MAX = 1 << 20
 # UEFI Platform Initialization, volume 3, 3.2.1: the length and signature of a firmware volume.
 _FIRMWARE_VOLUME_HEADER = struct.Struct("<32xQ4s")
 # Header of swtpm's single-file storage, which Proxmox uses: magic, version and header length, then
-# the offset and length of each state. The first state is the permanent state.
+# the offset and length of each state blob. The first blob is the TPM's permanent state.
 _LINEAR_HEADER = struct.Struct("<8s4xII")
 _LINEAR_MAGIC = b"nilmptws"
-# Header of one swtpm state: version, oldest compatible version, flags, total length.
+# Header of one swtpm state blob: version, oldest compatible version, flags, total length.
 _STATE_HEADER = struct.Struct(">BB2xHI")
 _ENCRYPTED_FLAGS = 0x1F
 
@@ -43,7 +43,10 @@ def variables_in(data: bytes) -> bytes:
 
 
 def tpm_in(data: bytes) -> bytes:
-    """Return the TPM state in either swtpm file format, or b'' if it is invalid or encrypted."""
+    """Return the TPM state, or b'' if it is invalid or encrypted.
+
+    `data` is either swtpm's single-file storage or a bare state blob.
+    """
     if len(data) >= _LINEAR_HEADER.size and data.startswith(_LINEAR_MAGIC):
         _, offset, length = _LINEAR_HEADER.unpack_from(data)
         data = data[offset : offset + length]

@@ -16,7 +16,7 @@ class TunnelOffer(Value, frozen=True):
 
     :param node: the name of the target.
     :param operation: the ID of the migration.
-    :param host: empty if the target accepts tunnels at its own address.
+    :param host: the host to connect to. If empty, the target's cluster address is used.
     """
 
     node: str
@@ -26,7 +26,7 @@ class TunnelOffer(Value, frozen=True):
     ticket: bytes
 
     def check(self) -> None:
-        """Validate an offer that was received from another member.
+        """Validate an offer that was received from another node.
 
         The port must be checked, because the system library would silently turn an out-of-range
         number into a different port.

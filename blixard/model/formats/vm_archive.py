@@ -7,8 +7,8 @@ An archive has exactly three regular files, in this order:
 ``SHA256SUMS``
     the checksums of the other two files, in the format of sha256sum(1);
 ``vm.json``
-    a :class:`Manifest`: the spec without its image, discs and user-data, plus the UEFI variables
-    and the TPM state, if the VM has them;
+    a :class:`Manifest`: the VM's spec without its image, CD-ROM images and user-data, plus the UEFI
+    variables and the TPM state, if the VM has them;
 ``disk.qcow2`` or ``disk.raw``
     the root disk, as an image without a backing file.
 

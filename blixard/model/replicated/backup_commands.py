@@ -1,4 +1,7 @@
-"""Raft commands for VM backups. A restore is an ImportVm whose VM has `restoring` set."""
+"""Raft commands for VM backups.
+
+A restore begins with the command ImportVm, whose VM record has the field `restoring` set.
+"""
 
 from __future__ import annotations
 

@@ -104,11 +104,9 @@ class RequestBmcCheck(Value, frozen=True, tag="request_bmc_check"):
 class ReportBmcCheck(Value, frozen=True, tag="report_bmc_check"):
     """Records the result of a check.
 
-    `state` is None if the check was skipped because the host, as opposed to its BMC, did not
-    respond.
-
-    The previous result then stays valid, because the BMC is needed precisely when its host has
-    failed.
+    A check compares the hardware IDs that the BMC and the host report. If the host does not
+    respond, the check is skipped, and `state` is None. The previous result then stays valid,
+    because the BMC is needed precisely when its host has failed.
     """
 
     node: str

@@ -1,7 +1,8 @@
 """Defines the commands in the Raft log and their encoding.
 
 Applying a command must be deterministic: `apply` reads no clock and generates no random values.
-Each command therefore carries its decision, its IDs and the time at which it was proposed.
+Each command therefore carries the proposer's decisions, any generated IDs, and the time of the
+proposal.
 
 A feature level is a version of the rules by which commands are applied. The cluster activates a
 level once every node supports it. Each ``..._LEVEL`` constant is the first level with one feature.
@@ -79,8 +80,9 @@ CALLER_ADDRESS_LEVEL = 11
 CLOCKS_LEVEL = 8
 """Feature level from which one member's wrong clock does not affect the others.
 
-The stored results of requests expire by monotonic time instead of by wall-clock time. Also, the
-state's own clock can be set back after a wrong clock has moved it into the future.
+The stored results of requests expire by monotonic time instead of by wall-clock time. The state
+also keeps a wall-clock time, taken from the commands' timestamps. From this level on, that time can
+be set back after a wrong clock has moved it into the future.
 """
 IMAGE_NAMES_LEVEL = 8
 """Feature level from which an image name that a VM uses cannot be reassigned to other content."""
@@ -495,8 +497,8 @@ class RemoveMember(Value, frozen=True, tag="remove_member"):
     """Removes a learner from the cluster, and permanently rejects its member `id`.
 
     `data_lost` accepts the loss of the VMs, volumes and images that only this node has. Without
-    `data_lost`, a node that has any of them is not removed. `id` is 0 if the node is no longer a
-    member because a disaster recovery left it out.
+    `data_lost`, a node that has any of them is not removed. `id` is 0 for a node that already lost
+    its membership in a disaster recovery.
     """
 
     name: str
@@ -589,7 +591,7 @@ class ReportClock(Value, frozen=True, tag="report_clock"):
 class PutPlatform(Value, frozen=True, tag="put_platform"):
     """Sets the CPU baseline for new VMs.
 
-    The new baseline's number follows that of the newest baseline.
+    Baselines are numbered consecutively, and `platform` has the next number.
     """
 
     platform: Platform
@@ -642,7 +644,7 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
 
     The guest must not run on both hosts, so the command needs evidence that it has stopped on the
     source. If `expired_renewal` is UNSET, an operator has confirmed that the source host is off.
-    The host may boot again later.
+    The confirmation does not require the host to stay off.
 
     From HA_LEVEL on, the leader also proposes this command when the source node's lease has
     expired, which means that the node is fenced. `expired_renewal` is then the sequence number of
@@ -657,8 +659,8 @@ class ExpireOperation(Value, frozen=True, tag="expire_operation"):
     """Reports that a migration missed a deadline. Proposed by the leader.
 
     `seen` and `turn` are the operation's state and transition counter when the deadline passed.
-    `cancelled` is true if the migration missed the deadline for confirming a cancellation. The
-    migration then counts as cancelled instead of failed.
+    `cancelled` is true if a cancellation was requested and the source did not act on it in time.
+    The migration then counts as cancelled instead of failed.
     """
 
     id: str

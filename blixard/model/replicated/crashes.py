@@ -13,7 +13,8 @@ class CrashRecord(Value, frozen=True):
     """The newest crash of a VM whose `on_crash` is RESTART.
 
     :param power_generation: the power request that started the crashed guest. Once `restarted` is
-        true, the power request of the restart. A newer power request cancels a pending restart.
+        true, the field identifies the restart's power request instead. A newer power request
+        cancels a pending restart.
     :param at_ms: the time of the crash or, after the restart, the time of the restart.
     :param streak: the number of consecutive crashes, which determines the delay of the restart.
     :param restarts: the total number of restarts after crashes.

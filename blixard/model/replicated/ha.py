@@ -21,12 +21,13 @@ class LeaseRecord(Value, frozen=True):
     :param renewal: a counter that increases with each renewal, and with each `ArmVms` or
         `ReleaseLease`. `ExpireLease` carries the value that the leader saw, and is refused if the
         counter has increased since.
-    :param renewed_at_ms: the node's own clock at its last renewal. The replicas of the node's VMs
-        get their timestamps from the same clock, so clock skew does not distort the replication lag
-        that is computed when the node fails.
+    :param renewed_at_ms: the node's own clock at its last renewal. When the node fails, the
+        replication lag is computed from this time and the replicas' timestamps. Both come from the
+        same clock, so clock skew does not distort the lag.
     :param guard: whether the node's guard service runs.
     :param watchdog_ms: the timeout of the host's watchdog; 0 if there is no watchdog.
-    :param turn: counts the node's disarming commands. See `ArmVms`.
+    :param turn: counts the node's `DisarmVms` and `ReleaseLease` commands, so that a delayed
+        `ArmVms` can be refused.
     :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
     """
 
@@ -57,9 +58,10 @@ class LeaseRecord(Value, frozen=True):
 class RenewLease(Value, frozen=True, tag="renew_lease"):
     """Renews a node's lease, and cancels an expiry. Any member may propose this for the node.
 
-    If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent it.
-    `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that the guard
-    read back from the watchdog device. `turn` is `LeaseRecord.turn` at the time of the proposal.
+    If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent the
+    command. `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that
+    the guard read back from the watchdog device. `turn` is `LeaseRecord.turn` at the time of the
+    proposal.
     """
 
     node: str
@@ -79,8 +81,8 @@ class ArmVms(Value, frozen=True, tag="arm_vms"):
     changed, so a delayed command cannot arm a VM that the node has since taken off the guard's
     list.
 
-    `shared` lists the guests that the guard will kill rather than freeze. A VM on a shared pool is
-    armed only if it is in this list.
+    A guest on shared storage must be killed rather than frozen. `shared` lists the guests that the
+    guard will kill, and a VM on a shared pool is armed only if it is in `shared`.
     """
 
     epochs: dict[str, int]

@@ -1,8 +1,8 @@
 """Rewrites JSON requests into the form used before 0.4.0, if their newer fields are empty.
 
 During a rolling upgrade, a new client may call an old daemon, which rejects unknown fields. Also, a
-retry may reach a leader that runs the other version. That leader must recognize the retry as the
-same request.
+request and its retry may reach leaders that run different versions. Both versions must encode the
+request identically, so that the retry is recognized.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ class MemberPaths(Value, frozen=True):
     `peer_id` is the member's Ed25519 public key (hex). `relays` are the URLs of the relays that the
     member's settings name.
 
-    Having a relay does not prove that a member is behind NAT, so the member tests its connections.
+    A member with a relay may or may not have direct TCP connections, so the member tests them.
     `tcp_unreachable` has the IDs of the members that it can reach over QUIC but not over TCP.
     """
 
@@ -76,7 +76,8 @@ class MemberRecord(Value, frozen=True):
     def is_full_voter(self) -> bool:
         """Whether the member is a voter other than a witness.
 
-        Only such a voter holds the cluster's keys and can remain the leader.
+        Only such a voter holds the cluster's keys. A witness that is elected leader transfers
+        leadership to such a voter.
         """
         return self.role is MemberRole.VOTER and not self.is_witness
 

@@ -56,7 +56,8 @@ class BeginDiskMove(Value, frozen=True, tag="begin_disk_move"):
 class EndDiskMove(Value, frozen=True, tag="end_disk_move"):
     """Ends a move.
 
-    If `moved` is true, the copy becomes the disk. Otherwise the copy is obsolete.
+    A move copies the disk to the target pool. If `moved` is true, that copy replaces the original.
+    Otherwise the copy is obsolete.
     """
 
     disk: DiskRef

@@ -104,8 +104,8 @@ class VmRecord(Value, frozen=True):
     `revision` counts all changes by callers, `config_revision` counts changes to the domain
     definition, and `power_generation` counts power requests. A power request is carried out once: a
     guest that later powers itself off stays off. A restart is two requests, off and then on. The
-    node reports each of the two separately, so it does not repeat the restart if it crashes in
-    between.
+    node reports each of the two separately, so a crash of the daemon between them does not repeat
+    the restart.
 
     `action` marks a power request that is not a plain start, such as a snapshot revert. Optional
     fields default to UNSET instead of None. UNSET fields are not encoded, so replaying the log of
@@ -137,8 +137,8 @@ class VmRecord(Value, frozen=True):
     default at the time when the domain is defined.
 
     `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
-    `moving` is the ID of the migration that controls the VM; the node's worker leaves the VM
-    untouched until the operation ends. `home` is the node on which the VM was explicitly placed,
+    `moving` is the ID of the migration that controls the VM; the VM's normal reconciliation is
+    suspended until the migration ends. `home` is the node on which the VM was explicitly placed,
     and to which it returns after a drain; UNSET if there is none.
 
     `standbys` are the VM's replicas on other nodes, and `recovery` is its last failover; each is
@@ -153,7 +153,8 @@ class VmRecord(Value, frozen=True):
     crashed while `restarts_after_crash` was true.
 
     `root_location` is where the root disk is; UNSET for a disk that has always been in the data
-    directory. After a change of `spec.pool`, the two differ until the disk has moved.
+    directory. After a change of `spec.pool`, `root_location` keeps the old pool until the disk has
+    moved.
     """
 
     name: str
@@ -207,9 +208,9 @@ class VmRecord(Value, frozen=True):
     def restarts_after_crash(self) -> bool:
         """Whether the node restarts a guest whose process has died.
 
-        When a node's lease ends, the node fences its armed guests on shared pools by killing them,
-        which looks like a crash. If the node regains its lease before those VMs fail over, it must
-        restart the guests.
+        This is always true for a highly available VM on a shared pool. When a node's lease ends,
+        the node fences such guests by killing them, which looks like a crash. If the node regains
+        its lease before those VMs fail over, it must restart the guests.
         """
         is_killed_by_guard = self.spec.ha is HaMode.RESTART and self.location.is_shared
         return is_killed_by_guard or self.spec.on_crash is OnCrash.RESTART
@@ -492,8 +493,8 @@ class TokenRecord(Value, frozen=True):
     for all. `delegated` is True if the token may also access those tenants' tokens and audit
     records, as far as its role allows; otherwise UNSET.
 
-    `session` is set for a browser session. Its `name` is the user's name and need not be unique,
-    and its `secret_sha256` is empty until its sign-in link is redeemed.
+    `session` is set if the token is a browser session. `name` is then the user's name and need not
+    be unique, and `secret_sha256` is empty until the sign-in link is redeemed.
     """
 
     id: str

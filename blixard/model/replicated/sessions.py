@@ -1,7 +1,8 @@
 """Defines the commands for browser sessions of the web UI.
 
-A session is a token whose record has a `SessionRecord`. A sign-in link is a session that has no
-secret yet: redeeming the link's code sets the secret.
+A session is an API token whose record has a `SessionRecord`. A sign-in link is stored as a session
+whose token has no secret yet. The link contains a single-use code, and redeeming that code sets the
+secret.
 """
 
 from __future__ import annotations

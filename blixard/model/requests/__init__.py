@@ -6,9 +6,9 @@ There is one module per subject, and this package re-exports all their names. St
 Scalars have defaults because proto3 omits empty values. A missing field is therefore reported by
 validation, not by decoding. An optional enum field has the type ``E | None``.
 
-`tenant` is the owner of a new resource, or the tenant whose resources to list. If it is empty, a
-new resource belongs to the caller's own tenant or the default tenant, and a list contains
-everything that the caller is allowed to see.
+In a request, `tenant` is the owner of a new resource, or the tenant whose resources to list. If it
+is empty, a new resource belongs to the caller's own tenant or the default tenant, and a list
+contains everything that the caller is allowed to see.
 """
 
 from blixard.model.requests.audit import *

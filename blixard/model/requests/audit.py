@@ -13,11 +13,12 @@ class ListAuditEventsRequest(Value, frozen=True):
     `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``. `method` is ``Service/Method``
     or ``Method``. `result` is ``ok``, ``refused`` or an error code.
 
-    With `from_index`, only changes are listed, in log order, starting at that Raft index. The node
-    does not read older records, so `from_index` suits polling for new records.
+    With `from_index`, denied calls are omitted, and the committed changes are listed in log order,
+    starting at that Raft index. The node does not read older records, so `from_index` suits polling
+    for new records.
 
-    `limit` is the maximum number of records. If it is 0, there is no limit, or with `newest_first`
-    a limit of 1000.
+    `limit` is the maximum number of records. 0 means 1000 with `newest_first`, and no limit
+    otherwise.
     """
 
     since_ms: int = 0

@@ -25,7 +25,8 @@ class Bmc(Value, frozen=True):
 class SetNodeBmcRequest(Value, frozen=True):
     """Replaces all settings.
 
-    `password` may be empty if no setting other than `power_off` changes.
+    An empty `password` keeps the stored password. That is allowed only if all settings except
+    `power_off` stay the same.
     """
 
     name: str = ""

@@ -64,8 +64,8 @@ class JoinClusterRequest(Value, frozen=True):
     supports, and `now_ms` is its clock (Unix time). `shows` is the fingerprint (SHA-256, hex) of
     the certificate that the host currently serves at `address`; empty if there is none. Members use
     the fingerprint to check that they can reach the host. `witness` asks to join as a voter that
-    runs no VMs and only breaks ties. `relays` are the URLs of the host's relays. If
-    `relay_connected` is true, the host need not be reachable at `address`.
+    runs no VMs and only breaks ties. `relays` are the URLs of the host's relays. `relay_connected`
+    means that the host is connected to a relay, and therefore need not be reachable at `address`.
     """
 
     name: str = ""
@@ -95,7 +95,7 @@ class JoinClusterReply(Value, frozen=True):
 
     `id` is its Raft ID. `incarnation` is the cluster's generation, which disaster recovery
     increments. `members` are the nodes that store the log. `secrets` can be decrypted only with the
-    key of the certificate request.
+    private key that belongs to the certificate request.
     """
 
     cluster_id: str = ""
@@ -117,8 +117,8 @@ class RenewCertificateRequest(Value, frozen=True):
 class RenewCertificateReply(Value, frozen=True):
     """The new certificate, and the secrets that the member's role requires.
 
-    `secrets` can be decrypted only with the key of the certificate request. A promoted learner
-    receives the voters' secrets.
+    `secrets` can be decrypted only with the private key that belongs to the certificate request. A
+    learner that was promoted to voter receives the secrets that only voters hold.
     """
 
     certificate: str = ""
@@ -145,9 +145,11 @@ class EnterClusterReply(Value, frozen=True):
 
 
 class LeaveClusterRequest(Value, frozen=True):
-    """`removed` confirms that the cluster has removed this node, which may be unaware of it.
+    """Tells the node that receives the request to leave its cluster.
 
-    `data_lost` accepts the loss of the node's VMs, volumes and images.
+    `removed` is the caller's confirmation that the cluster has already removed this node. The node
+    itself may not have learned of the removal. `data_lost` accepts the loss of the node's VMs,
+    volumes and images.
     """
 
     removed: bool = False

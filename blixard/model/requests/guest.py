@@ -57,7 +57,8 @@ class DisplayChunk(Value, frozen=True):
 class ExecInVmRequest(Value, frozen=True):
     """`command` is a program and its arguments, run without a shell. `timeout_seconds` 0 means 60.
 
-    `environment` is added to PATH and HOME, and may override them.
+    The program gets the variables PATH and HOME. `environment` adds further variables, and may
+    override those two.
     """
 
     name: str = ""

@@ -9,9 +9,9 @@ from blixard.model.image import Image, ImageFormat, ImportPhase, Placing
 class ShareVmImageRequest(Value, frozen=True):
     """Imports an image from the file at `path` on the node.
 
-    If `format` is None, the format is detected. `sha256` and `checksum` apply to the source file as
-    published; empty means no check. `checksum` may be a SHA-512. Either field may also hold lines
-    of a checksum list such as SHA256SUMS.
+    If `format` is None, the format is detected. `sha256` and `checksum` are checked against the
+    source file itself, not its unpacked or converted content; empty means no check. `checksum` may
+    be a SHA-512. Either field may also hold lines of a checksum list such as SHA256SUMS.
     """
 
     name: str = ""
@@ -28,7 +28,7 @@ class FetchVmImageRequest(Value, frozen=True):
     """Imports an image from an http, https or sftp `url`. An http URL requires a checksum.
 
     `checksum` may also be the https URL of a checksum list. `username`, `password` and `headers`
-    are sent only to the URL's own server, and are not stored. The other fields are as in
+    are not stored, and are not sent to another server after a redirect. The other fields are as in
     ShareVmImageRequest.
     """
 

@@ -77,7 +77,10 @@ class ListVmImageCopiesReply(Value, frozen=True):
 
 
 class ImageSource(Value, frozen=True):
-    """One source node's contribution to a transfer. `problem` explains why it is no longer used."""
+    """One source node's contribution to a transfer.
+
+    If the node is no longer used as a source, `problem` explains why.
+    """
 
     node: str = ""
     carrier: Carrier = Carrier.LANE
@@ -87,11 +90,12 @@ class ImageSource(Value, frozen=True):
 
 
 class ImageTransfer(Value, frozen=True):
-    """An active or pending transfer of an image to a node. `reason` is a human-readable cause.
+    """An active or pending transfer of an image to a node. `reason` is why the image is needed.
 
-    `done_bytes` of `total_bytes` are present. Of these, `reused_bytes` came from other images on
-    the node. `wire_bytes` came over the network. `eta_seconds` is 0 if unknown. `lacking_bytes` is
-    the disk space that the node lacks; the transfer waits until that space is free.
+    `done_bytes` of `total_bytes` are present. Of the present bytes, `reused_bytes` came from other
+    images on the node. `wire_bytes` came over the network. `eta_seconds` is 0 if unknown.
+    `lacking_bytes` is the disk space that the node lacks; the transfer waits until that space is
+    free.
     """
 
     image: str = ""

@@ -53,10 +53,11 @@ class MemberReply(Value, frozen=True):
 
 
 class CreateEnrolmentRequest(Value, frozen=True):
-    """The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex).
+    """Creates an enrolment token, with which hosts join the cluster.
 
-    `uses` defaults to 1, and `ttl_seconds` to one hour. For a single-use token, `role` defaults to
-    voter, or to agent if the cluster has enough voters. For other tokens it defaults to agent.
+    The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex). `uses`
+    defaults to 1, and `ttl_seconds` to one hour. For a single-use token, `role` defaults to voter,
+    or to agent if the cluster has enough voters. For other tokens it defaults to agent.
     """
 
     id: str = ""

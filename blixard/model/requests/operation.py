@@ -101,7 +101,7 @@ class ProbeMigrationReply(Value, frozen=True):
 
 
 class MeasureVmRequest(Value, frozen=True):
-    """Asks a VM's node for the VM's disk usage, and whether it can migrate live.
+    """Asks a VM's node for the VM's disk usage, and whether the VM can migrate live.
 
     If `probe_target` names a node, the VM's node also tests native TLS with that node.
     """

@@ -49,11 +49,12 @@ class NodeReply(Value, frozen=True):
 
 
 class DrainNodeRequest(Value, frozen=True):
-    """`unmovable` is what to do with a VM that cannot migrate; None rejects the drain.
+    """Drains the node `name`.
 
-    `at_once` is the number of concurrent migrations; 0 uses the concurrency that the nodes'
-    settings allow. `deadline_seconds` 0 means no deadline. `force` overrides advisory checks.
-    `all_vms` also migrates stopped VMs.
+    `unmovable` is what to do with a VM that cannot migrate. With None, such a VM causes the drain
+    to be rejected. `at_once` is the number of concurrent migrations; 0 uses the concurrency that
+    the nodes' settings allow. `deadline_seconds` 0 means no deadline. `force` overrides advisory
+    checks. `all_vms` also migrates stopped VMs.
     """
 
     name: str = ""
@@ -70,7 +71,7 @@ class Returning(StrEnum):
     """Which VMs migrate back to a node."""
 
     PINNED = "pinned"  # the VMs whose home is this node
-    ALL = "all"  # also the VMs that its last drain migrated away
+    ALL = "all"  # also the VMs that the node's last drain migrated away
 
 
 class ReturnVmsRequest(Value, frozen=True):

@@ -10,8 +10,8 @@ from blixard.model.vm_backup import VmBackup
 class SetBackupScheduleRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
 
-    A new schedule covers the VMs of `tenant`. Without `tenant`, it covers the caller's own tenant.
-    If the caller is not restricted to any tenant, it covers all tenants.
+    A new schedule covers the VMs of `tenant`. If `tenant` is empty, the schedule covers the
+    caller's own tenant, or all tenants for a caller who is not restricted to tenants.
     """
 
     spec: BackupScheduleSpec = BackupScheduleSpec()

@@ -31,8 +31,8 @@ class BrowserSession(Value, frozen=True):
 class CreateSignInLinkRequest(Value, frozen=True):
     """The caller generates `id` and the link's secret, and sends only the secret's SHA-256 (hex).
 
-    `role` and `tenants` default to those of the caller, and can only narrow them.
-    `valid_for_seconds` is the time within which the link must be opened; 0 means 60.
+    `role` and `tenants` default to those of the caller, and cannot grant more access than the
+    caller has. `valid_for_seconds` is the time within which the link must be opened; 0 means 60.
     """
 
     id: str = ""

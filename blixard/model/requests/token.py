@@ -54,9 +54,10 @@ class WhoAmIReply(Value, frozen=True):
     """The caller's identity. `kind` is how the caller authenticated, such as ``token``.
 
     Empty `tenants` mean all tenants, and `expires_at_ms` is 0 if the access does not expire.
-    `permissions` are granted by the role and the tenants. `allowed` lists the methods, as
-    ``Service/Method``, that both the role and the policies allow. Each method is checked for a
-    request that names no particular resource. `node` answered the call.
+    `permissions` follow from the caller's role and tenant restriction. `allowed` lists the methods,
+    as ``Service/Method``, that both the role and the policies allow. The policies are evaluated
+    without a specific resource, so the result for a given resource can differ. `node` answered the
+    call.
     """
 
     kind: str = ""

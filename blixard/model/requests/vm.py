@@ -29,8 +29,8 @@ class UpdateVmRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; empty applies all non-empty fields.
 
     `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline to
-    use from the next start; None keeps the baseline. `home` is the new home node; '*' removes the
-    home node, and an empty value keeps the home node.
+    use from the next start; None keeps the baseline. `home` is the new home node; '*' clears the
+    setting, and an empty value leaves it unchanged.
     """
 
     spec: VmSpec = VmSpec()
@@ -48,7 +48,7 @@ class ApplyVmRequest(Value, frozen=True):
 
     `on_node` places a new VM on that node, and makes it the VM's home node. For an existing VM on
     another node, `on_node` only sets the home node. The VM stays on its current node until
-    MigrateVm migrates it. The value '*' removes the home node.
+    MigrateVm migrates it. With `on_node` '*', the VM no longer has a home node.
 
     `tenant` is the owner of a new VM; the request is rejected if the VM exists and belongs to
     another tenant. `new_tenant` transfers an existing VM and its volumes; it is not an error if

@@ -1,8 +1,8 @@
 """Requests and replies for VM backups.
 
 `store` is a name from the setting backup.stores, and may be empty if there is only one store.
-`node` is the node that opens the store. `node` defaults to the node of the VM `name` if that node
-is reachable, and otherwise to the node that receives the request.
+`node` is the node that opens the store. By default, that is the node of the VM that the request
+names. If there is no such reachable node, the node that receives the request opens the store.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ class BackupVmRequest(Value, frozen=True):
 
 
 class BackupVmProgress(Value, frozen=True):
-    """The last item has the backup. `moved_to` is the new node of a VM that has migrated.
+    """One item of the progress stream. The last item has the backup.
 
-    The backup then continues on that node.
+    If the VM has migrated meanwhile, `moved_to` is its new node, where the backup continues.
     """
 
     done_bytes: int = 0
@@ -99,7 +99,7 @@ class DeleteVmBackupsRequest(Value, frozen=True):
 
 
 class DeleteVmBackupsReply(Value, frozen=True):
-    """`deleted` are the IDs that existed.
+    """`deleted` are the IDs of the requested backups that existed and were deleted.
 
     `waiting_bytes` is the space that can be freed only after the running backups have finished.
     """
@@ -123,9 +123,9 @@ class RestoreVmRequest(Value, frozen=True):
     MACs, addresses and forwarded ports. `tenant` is the owner of a new VM; empty uses the backup's
     tenant. `networks` has one network per interface, or one for all interfaces.
 
-    `host_is_off` applies with `replace`. It confirms that the host of the existing VM is off, and
-    the VM is then restored on `node`. `from_node` names that host, and the restore is rejected if
-    the VM is on another node.
+    `host_is_off` requires `replace`, and confirms that the host of the existing VM is off. The VM
+    is then restored on `node`. `from_node` names the host that is off; the restore is rejected if
+    the existing VM is not on `from_node`.
 
     The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
     omit; ``*`` omits all of them.
@@ -275,7 +275,7 @@ class BackupJobKind(StrEnum):
 class BackupJob(Value, frozen=True):
     """A running backup, or a running restore of the VM `name` or of one of its disks.
 
-    `node` does the work. `backup` is the backup's ID, and `schedule` is the schedule that started
+    `node` runs the job. `backup` is the backup's ID, and `schedule` is the schedule that started
     the backup, if any. `total_bytes` is 0 until the size is known.
     """
 

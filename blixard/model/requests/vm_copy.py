@@ -12,9 +12,10 @@ from blixard.model.vm import Power, Vm, VmSpec
 
 
 class CloneVmRequest(Value, frozen=True):
-    """`name` is the source VM and `spec.name` the clone. Other given fields override the source's.
+    """Clones the VM `name`. `spec.name` is the name of the clone.
 
-    `from_snapshot` is the snapshot whose disks are copied; empty copies the current disks.
+    Other fields that are given in `spec` override the source VM's values. `from_snapshot` is the
+    snapshot whose disks are copied; empty copies the current disks.
     """
 
     name: str = ""

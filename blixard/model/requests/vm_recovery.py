@@ -12,11 +12,12 @@ from blixard.model.vm_recovery import OldDisk, VmRecovery
 
 
 class RecoverVmRequest(Value, frozen=True):
-    """`node` has the replica to fail over to; empty selects the node with the newest replica.
+    """Fails the VM `name` over to its replica on `node`.
 
-    `host_is_off` is the operator's confirmation that the VM's host is powered off. `from_node` is
-    the node that the confirmation refers to; a VM on another node is left unchanged. `force`
-    overrides the VM's placement constraints.
+    If `node` is empty, the newest replica is used. `host_is_off` is the operator's confirmation
+    that the VM's host is powered off. `from_node` is the node that the confirmation refers to. If
+    the VM is not on `from_node`, the failover counts as already done, and the call changes nothing.
+    `force` overrides the VM's placement constraints.
     """
 
     name: str = ""
@@ -36,7 +37,11 @@ class RecoverVmReply(Value, frozen=True):
 
 
 class CheckVmDisksRequest(Value, frozen=True):
-    """Checks the disks of the VM at `revision`. `end_guest` stops the guest if a disk is lost."""
+    """Asks a VM's node whether a disk of the VM is lost (missing or damaged).
+
+    The call fails if the VM's record no longer has the given `revision`. `end_guest` powers the
+    guest off if a disk is lost.
+    """
 
     name: str = ""
     revision: int = 0
@@ -44,7 +49,7 @@ class CheckVmDisksRequest(Value, frozen=True):
 
 
 class CheckVmDisksReply(Value, frozen=True):
-    """`lost` describes the lost disk; '' if all disks are present."""
+    """`lost` describes the lost disk; '' if all disks are intact."""
 
     lost: str = ""
 

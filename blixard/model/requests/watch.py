@@ -27,7 +27,7 @@ class WatchKind(StrEnum):
 class WatchRequest(Value, frozen=True):
     """Empty `kinds` select all kinds that the caller may list.
 
-    `cursor` comes from the last message that the caller has received, from any node.
+    To resume a stream, pass the `cursor` of the last received message. Any node accepts the cursor.
     """
 
     kinds: tuple[WatchKind, ...] = ()
@@ -110,10 +110,10 @@ class WatchReply(Value, frozen=True):
     """Resources to add or replace, and resources to remove. A heartbeat contains neither.
 
     `reset` begins a new listing: discard all resources before applying the message. `synced` means
-    that the caller's resources are now complete as of the log index `index`. `cursor` is the
+    that the caller has now received all resources as of the log index `index`. `cursor` is the
     position to resume from; '' if the stream cannot be resumed after this message. `vm_count`
-    includes the VMs that later messages will list. `changed` names the kinds of resource that Watch
-    does not stream and that may have changed, such as ``tokens``.
+    includes the VMs that later messages will list. Watch does not stream some kinds of resource,
+    such as ``tokens``. `changed` names those of them that may have changed.
     """
 
     reset: bool = False

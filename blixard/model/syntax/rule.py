@@ -34,7 +34,7 @@ def if_given(rule: Rule) -> Rule:
 
 
 def optional(rule: Rule, empty: object = "") -> Rule:
-    """Like `if_given`, for a rule whose JSON Schema keywords would reject the `empty` value."""
+    """Like `if_given`, but also extend the JSON Schema keywords to accept the `empty` value."""
     return if_given(rule._replace(keywords=or_empty(rule.keywords, empty)))
 
 
