@@ -219,7 +219,8 @@ class ClusterMetrics(Collector):
         former_name = "; the former name of blixard_cluster_"
         yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
         yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
-        # Untyped: the metric is not a counter, and a gauge's name must not end in _total.
+        # This metric is exported without a type. Its value is a gauge, but its former name ends in
+        # _total, which is reserved for counters.
         yield UnknownMetricFamily(
             "blixard_images_total", f"{images}{former_name}images.", self._images
         )
@@ -395,11 +396,10 @@ class MigrationMetrics:
         )
 
     def count_finished(self, operations: Iterable[OperationRecord]) -> None:
-        """Count the operations that have finished since the last call.
+        """Count the migrations that have finished since the last call.
 
-        `operations` must contain all operations that have finished on this node.
-
-        The first call counts nothing. Its operations either were counted by an earlier daemon
+        `operations` must contain all finished migrations whose VM ended up on this node. The first
+        call counts nothing, because those migrations either were counted by an earlier daemon
         process or finished before this node joined the cluster.
         """
         by_id = {operation.id: operation for operation in operations}

@@ -61,7 +61,7 @@ class _ReadingCollector(Collector):
     def __init__(self, prefix: str, metrics: Mapping[str, str], labels: tuple[str, ...]) -> None:
         self._prefix = prefix
         self._metrics = metrics
-        self._labelnames = labels  # named as in prometheus_client, for the metrics reference
+        self._labelnames = labels  # the manual's generator reads this attribute by name
         self.readings: Mapping[tuple[str, ...], Reading] = {}
 
     def describe(self) -> Iterator[Metric]:
