@@ -31,7 +31,8 @@ class Fencing(Protocol):
     async def end_lost_guest(self, uuid: str) -> bool | None:
         """Wait until the guard has killed the guest of a VM that has failed over.
 
-        Return whether the guest was running, or None if the guard does not handle the guest.
+        Return whether the guest was still running when it was killed. Return None if the guard did
+        not kill the guest; the caller must then stop any remaining guest.
 
         :raises BlixardError: UNAVAILABLE if the guest's process still exists.
         """

@@ -42,9 +42,9 @@ class ReconcilePorts:
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
     for their place in the autostart order. `status_notes` and `security_group_notes` hold other
     loops' status messages by VM UUID. The `before_stop_hooks` are awaited with the UUID of a guest
-    that has shut down, before the stop is reported. `replica_checkpoints` has the newest checkpoint
-    that this node has sent, by VM UUID and replica node. The checkpoint that the replicated state
-    records for a replica can be several updates older.
+    that has shut down, before the stop is reported. `replica_checkpoints` has the newest disk
+    checkpoint that this node has sent to each replica, by VM UUID and replica node. The checkpoint
+    that the replicated state records for a replica can be several updates older.
     """
 
     node: str

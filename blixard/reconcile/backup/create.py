@@ -50,9 +50,10 @@ from blixard.state.vm.streaming import streaming_blocker
 _log = structlog.get_logger(__name__)
 
 INTERRUPTIONS_MAX = 30
-"""The maximum number of interrupted read passes.
+"""How often the reading of the disks may be interrupted before the backup fails.
 
-A pass that reduces the amount of unread data does not count toward this limit.
+After an interruption, a new pass continues from a new checkpoint. A pass that reduces the amount of
+unread data does not count toward this limit.
 """
 RETRY_SECONDS = 0.5
 PREEMPT_GRACE_SECONDS = 0.5
@@ -142,7 +143,8 @@ async def _take_backup(
 async def _wait_for_local_image(ports: BackupPorts, uuid: str) -> None:
     """Wait while the guest reads its base image over NBD instead of from a local file.
 
-    The wait also ends if the VM is gone. The caller handles that case.
+    A guest does so while the node is still fetching the image. The wait also ends if the VM was
+    deleted or has left this node. The caller handles those cases.
     """
     async for _ in ports.watch():
         vm = ports.state().vms.get(uuid)

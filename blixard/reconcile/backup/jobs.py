@@ -25,7 +25,10 @@ class BackupJobs:
     def track(
         self, job: BackupJob, progress: ProgressListener | None
     ) -> Iterator[ProgressListener]:
-        """List a job until the context exits. Yield a listener that also calls `progress`."""
+        """Include a job in `running` until the context exits.
+
+        Yield a listener that records the job's progress and passes it on to `progress`.
+        """
         running = _RunningJob(job, progress)
         self._jobs.add(running)
         try:

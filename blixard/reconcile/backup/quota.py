@@ -2,7 +2,7 @@
 
 Usage is counted from the store itself. If usage were tracked in the replicated state instead, the
 count would miss the backups that earlier Blixard versions took, and would drift when a store is
-copied back or cleaned up by hand.
+restored from a copy or cleaned up by hand.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ USAGE_TIMEOUT_SECONDS = 5.0
 """How long a quota query waits for the stores before it reports the usage as unknown."""
 
 ExpiryPredictor = Callable[[Sequence[VmBackup]], Collection[str]]
-"""Takes a store's backups, and returns the IDs of those that expire after one more backup."""
+"""Takes a store's backups, and returns the IDs that retention deletes after the next backup."""
 
 _backups_in_progress: WeakKeyDictionary[BackupStores, list[VmBackup]] = WeakKeyDictionary()
 """The backups that passed the quota check and are still running. No store lists them yet."""
@@ -67,7 +67,7 @@ async def within_quota(
     running.append(new)
     try:
         stored = await list_backups(ports.stores, store=new.store)
-        # A backup that is already stored is being retried, and needs no more quota.
+        # If the store already has this backup ID, the request is a retry and needs no more quota.
         if all(backup.id != backup_id for backup in stored):
             expiring_ids = () if expiring is None else expiring(stored)
             counted = {

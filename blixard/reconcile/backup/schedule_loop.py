@@ -1,7 +1,8 @@
 """Takes the scheduled backups of this node's VMs, a few at a time.
 
 Each attempt is recorded in the replicated state before it begins. After a crash or a migration, the
-VM's node finds the open attempt, checks whether its backup exists, and records the result.
+VM's node finds the attempt that has no result yet, checks whether its backup exists, and records
+the result.
 
 A run is the record of a schedule's latest backup attempt for one VM.
 """
@@ -211,7 +212,8 @@ class ScheduleLoop:
     async def _try_propose(self, body: BeginRun | EndRun) -> bool:
         """Propose a command and return whether it was applied.
 
-        The caller need not retry, because a later pass finds the work that is still unrecorded.
+        The caller need not retry, because a later pass finds that the backup is still due, or that
+        its attempt has no result yet.
         """
         try:
             return (await self._ports.propose(body)).code is None

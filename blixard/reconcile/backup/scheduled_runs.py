@@ -92,8 +92,8 @@ async def apply_retention(
 ) -> list[r.RetainedBackup]:
     """Return the schedule's own backups of one VM, each with the retention rules that keep it.
 
-    Before any backup expires, the backups that would be kept are checked for damage. A damaged
-    backup is then not kept in place of an intact backup.
+    Before any backup expires, the backups that would be kept are checked for damage. Otherwise
+    retention could keep a damaged backup and delete an intact backup.
 
     :param backups: oldest first.
     :raises BlixardError: if the store cannot be read.

@@ -26,7 +26,7 @@ VIEW_TTL_SECONDS = 1.0
 CLOCK_STEP_MS = 500
 """The wall clock counts as reset if it moves by more than this relative to the monotonic clock."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
-"""The maximum amount by which `Clocks.age_ms` is reduced while the voters' clocks disagree."""
+"""The maximum spread between the voters' clocks that `Clocks.age_ms` compensates for."""
 
 
 class _View(NamedTuple):
@@ -165,12 +165,13 @@ class Clocks:
         """Return a lower bound for the current age of the replicated state.
 
         The *age* is a cluster-wide monotonic clock. Commands record its value in the state, and
-        each node advances the value with its own monotonic clock in between.
+        each node advances the value with its own monotonic clock between commands.
 
         The cluster stores the result of each request for retries, and expires the results by age.
-        If no quorum agrees on the time, this method subtracts the difference between the earliest
-        and the latest of the voters' clocks, so results are stored longer. A retried request then
-        still finds its result, even if the request's timestamp came from a different node's clock.
+        If no quorum agrees on the time, this method reduces the age by the spread between the
+        earliest and the latest of the voters' clocks, so results are stored longer. A retried
+        request then still finds its result, even if the request's timestamp came from a different
+        node's clock.
 
         :param known_ms: the age that the state recorded at its newest command.
         """

@@ -2,7 +2,8 @@
 
 The loop runs on every node and acts only while that node is the leader. Raft traffic shows that
 voters and learners are alive. Agent nodes (which copy the log without being Raft members), and
-nodes without recent Raft traffic, are probed. A new leader restarts the timers.
+nodes without recent Raft traffic, are probed. A new leader measures each node's unreachable time
+from zero.
 """
 
 from __future__ import annotations

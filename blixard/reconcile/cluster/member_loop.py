@@ -45,9 +45,9 @@ class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
     `changed_addresses` maps member IDs to new addresses. A member is included if this node has seen
-    the member at an address that differs from the members table. `own_paths` returns the other ways
-    to reach this node: its public key and its relays. The result also lists the members that this
-    node can reach over QUIC but not over TCP.
+    the member at an address that differs from the members table. `own_paths` returns this node's
+    relay servers, and the public key by which the node is reached through them. Its result also
+    lists the members that this node can reach over QUIC but not over TCP.
     """
 
     node: str

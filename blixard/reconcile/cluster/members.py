@@ -153,8 +153,9 @@ def _promotion_step(node: int, commit: int, progress: MemberProgress | None) -> 
 def _demotion_step(
     node: int, roles: Roles, voters: Collection[int], reachable: Collection[int]
 ) -> Step:
-    # The quorum is checked even when `node` is unreachable. A new leader has not heard from any
-    # voter yet, and without this check would demote all departing voters as if they had failed.
+    # The remaining voters must have a reachable quorum, even if `node` itself seems to have failed.
+    # A new leader has not heard from any voter yet, and without this check would demote all
+    # departing voters as if they had failed.
     if reason := no_quorum_reason([voter for voter in voters if voter != node], reachable):
         return Wait(reason)
     return _conf_change(ConfChangeOp.ADD_LEARNER if node in roles else ConfChangeOp.REMOVE, node)

@@ -38,7 +38,10 @@ POLL_SECONDS = 5.0
 """The poll interval while the state does not change, so that expired deadlines are noticed."""
 RETRY_SECONDS = 1.0
 REFUSAL_BACKOFF_SECONDS = 10.0
-"""The delay before a refused step is retried. A change of another step ends the delay early."""
+"""The delay before a refused step is retried.
+
+The delay ends early if another step advances, because that may free capacity.
+"""
 _UNFINISHED_STATES = {StepState.WAITING, StepState.RUNNING}
 
 
@@ -163,8 +166,8 @@ class BatchLoop:
     async def _begin_migration(self, body: BeginMigration, since: float) -> None:
         """Begin a VM's migration. If it is refused, the other VMs are tried first.
 
-        :param since: when the operation became blocked. This time is kept if the migration is
-            refused.
+        :param since: when the operation became blocked. If the migration is refused, the operation
+            still counts as blocked since that time.
         """
         migration = replace(body.operation, id=self._ports.random(4).hex())
         outcome = await self._ports.propose(replace(body, operation=migration))

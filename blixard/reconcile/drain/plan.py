@@ -49,10 +49,10 @@ BLOCKED_TIMEOUT_SECONDS = 60.0
 The time counts only while no other step makes progress.
 """
 STALLED_SECONDS = 900.0
-"""How long an operation waits without progress when `BLOCKED_TIMEOUT_SECONDS` does not apply.
+"""How long an operation may make no progress, even if no obstacle looks permanent.
 
 The guests' shutdown timeout is added to this value. The value exceeds the deadlines of migrations,
-so that a stalled migration expires before its operation does.
+so that a stalled migration expires before the batch operation does.
 """
 END_TIMEOUT_SECONDS = 30.0
 """How long an operation that ends early waits for its cancelled migrations to end.
@@ -143,7 +143,7 @@ def _begin_next_step(
     """Begin the first step that can begin, if the concurrency limit allows.
 
     Steps that shut a VM down come last. This shortens the downtime of those VMs. If the operation
-    fails because another VM cannot leave the node, they are not stopped at all.
+    fails because another VM cannot leave the node, no VM has been shut down needlessly.
     """
     assert operation.plan is not UNSET
     steps = operation.plan.steps

@@ -83,7 +83,10 @@ class MigrationCounts(NamedTuple):
 
 
 def count_migrations(state: ClusterState) -> MigrationCounts:
-    """Count the active migrations. Those that missed a deadline send nothing and are omitted."""
+    """Count the active migrations.
+
+    Migrations that have missed a deadline are omitted, because they send no data.
+    """
     migrations = [active for active in active_migrations(state) if active.overdue is UNSET]
     return MigrationCounts(
         len(migrations),
@@ -258,8 +261,8 @@ def begin_step(
     if step.way is PlannedWay.START and (reason := cordon_message(state, vm.node)):
         return Blocker(reason)
     # Wait for a pending power request, such as a user's stop. VMs that a drain shuts down are
-    # started again when the node is uncordoned. If this step went ahead, that start would undo the
-    # user's stop.
+    # started again when the node is uncordoned. If the drain shut this VM down now, the uncordon
+    # would start a VM that the user wants stopped.
     if not vm.settled:
         return Blocker(f"VM {vm.name} is {vm.state}", is_transient=True)
     return c.AdvancePlan(

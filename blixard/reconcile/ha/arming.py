@@ -8,8 +8,8 @@ be complete before the next:
 1. The guard opens the watchdog, and the node renews its lease with the device's real timeout.
 2. The node lists the guest, and the guard acknowledges the list.
 3. The node commits `ArmVms`.
-4. Later, the node commits `DisarmVms`. This is needed even if step 3 seemed to fail, because that
-   command could still be committed.
+4. Later, the node commits `DisarmVms`. This is needed even if step 3 seemed to fail, because
+   `ArmVms` could still be committed.
 5. The node takes the guest off the list.
 """
 
@@ -36,7 +36,7 @@ class Ability(Value, frozen=True):
     def is_recorded(self, lease: LeaseRecord | None) -> bool:
         """Return whether the lease record is active and matches this ability.
 
-        The record may have a longer watchdog timeout, which only makes the leader wait longer.
+        A longer watchdog timeout in the record also matches, because it only delays a failover.
         """
         if lease is None:
             return not self.guard
@@ -102,9 +102,9 @@ def is_lost(state: ClusterState, node: str, uuid: str) -> bool:
 def with_lost_guests(instructions: Instructions, state: ClusterState, node: str) -> Instructions:
     """Return the instructions, with a guarded guest marked as lost if its VM has left the node.
 
-    The guard kills lost guests. Call this function together with every extension of the deadline
-    and every removal from the guard's list. Otherwise the guard would thaw a guest that has failed
-    over.
+    The guard kills lost guests. Call this function whenever the lease's deadline is extended or a
+    guest is taken off the guard's list. Both actions thaw frozen guests, and must not thaw a guest
+    whose VM has failed over.
     """
     lost = frozenset(uuid for uuid in instructions.guarded if is_lost(state, node, uuid))
     return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
@@ -139,7 +139,7 @@ def plan_arming(
 
     :param vms: the node's VMs, or at least those that are armed or ask for high availability.
     :param acknowledged: whether the guard enforces `instructions`.
-    :param now: the time on the clock of the lease.
+    :param now: the current time on the clock that the lease's deadline refers to.
     :param now_ms: the node's wall clock.
     :param kills_shared: whether the guard can fence a guest on a shared pool.
     """

@@ -28,8 +28,9 @@ CONCURRENT_CHECKS = 4
 def checking_node(state: ClusterState, node: str) -> str:
     """Return the node that checks the BMC of `node`.
 
-    Another voter is preferred, because only voters use the BMC, and because a host often cannot
-    reach its own BMC through a network port that the host and the BMC share.
+    A voter other than `node` is preferred, because only a voter can become the leader and fence
+    through the BMC. Also, a host often cannot reach its own BMC through a network port that the
+    host and the BMC share.
     """
     others = (
         voter.name

@@ -27,9 +27,11 @@ class GuardChannel(Protocol):
 
 
 class GuardLink:
-    """Continues from the instructions that the previous daemon wrote during this boot.
+    """The daemon's connection to the guard.
 
-    `acknowledged` holds the newest instructions that the guard is known to enforce.
+    After a daemon restart, the link starts with the instructions that the previous daemon wrote
+    during this boot of the host. `acknowledged` holds the newest instructions that the guard is
+    known to enforce.
 
     :param clock: the clock that lease deadlines refer to (CLOCK_BOOTTIME).
     """
@@ -87,8 +89,9 @@ class GuardLink:
         if new == old:
             return
         if new._replace(deadline=old.deadline) != old:
-            # Also exceed the serial number in the guard's status. If the instructions file was
-            # lost, the guard still enforces instructions with that number.
+            # The new serial number must also exceed the number in the guard's status. If the
+            # instructions file was lost, `old.serial` has restarted, but the guard still reports
+            # the number of the instructions that it enforces.
             last = max(old.serial, self.status.serial if self.status is not None else 0)
             new = new._replace(serial=last + 1)
         try:

@@ -33,7 +33,7 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 0.25
-"""The interval of the checks while any VM is armed.
+"""The interval between checks of the leases while any VM is armed.
 
 A failover is delayed by up to twice this interval.
 """
@@ -71,9 +71,9 @@ class HaPorts:
 class HaLeaderLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    Proposals and BMC queries run in tasks of their own. These calls must not delay the checks,
-    because a long gap between two checks is treated like a loss of quorum, after which the leader
-    waits longer before it expires a lease.
+    Proposals and BMC queries run in tasks of their own. These calls must not delay the periodic
+    lease checks. A long gap between two checks is treated like a loss of quorum, and makes the
+    leader wait longer before it expires a lease.
     """
 
     def __init__(self, ports: HaPorts, *, on_failure: Callable[[BaseException], None]) -> None:

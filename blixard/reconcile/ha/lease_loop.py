@@ -1,8 +1,9 @@
 """A node's side of high availability: renews the lease, instructs the guard, and arms VMs.
 
 The loop needs no hypervisor and starts before the daemon connects to libvirtd, because libvirtd may
-be waiting for a frozen guest. A node without highly available VMs reports once whether it can fence
-itself, and then proposes nothing. `blixard.reconcile.ha.arming` makes the decisions.
+be blocked by a frozen guest, which needs this loop in order to be thawed. A node without
+highly available VMs reports once whether it can fence itself, and then proposes nothing.
+`blixard.reconcile.ha.arming` makes the decisions.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. An
 *armed* VM is a VM that its node will fence if the node's lease expires.
@@ -71,7 +72,8 @@ class LeaseLoop:
         self._wakeup = asyncio.Event()
         self._pass_done = asyncio.Event()
         # After a restart, the local state can be older than the state from which the guard's
-        # instructions were derived.
+        # instructions were derived. The guard's list is therefore left unchanged until this node
+        # has caught up with the log.
         self._is_caught_up = False
         self._is_closed = False
         self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
@@ -354,7 +356,8 @@ class LeaseLoop:
         # A cancelled host shutdown leaves the guard with an extended deadline. Shorten that
         # deadline before sending the renewal. Once the renewal is committed, the leader again waits
         # only the normal timeout before a failover, and the guard must have fenced the guests by
-        # then. Waiting for the reply would be unsafe, because the reply can be lost.
+        # then. Shortening the deadline only after the reply would be unsafe, because the reply can
+        # be lost.
         deadline = now + ports.lease_seconds
         if self.guard.instructions.deadline > deadline:
             self._instruct(self.guard.instructions._replace(deadline=deadline))
@@ -382,10 +385,11 @@ class LeaseLoop:
             self._is_caught_up = True
             extend(self._with_lost_guests())
 
-        # Renew through other members only while the lease is still valid. A node that needs this
-        # detour may not be receiving the log, and so cannot know which VMs have failed over. If
-        # that node regained an expired lease, it could thaw a guest that now runs elsewhere. The
-        # lease is left to expire instead, so that the VMs fail over and do not stay frozen.
+        # If its own proposal stalls, a node asks other members to propose the renewal. Allow that
+        # only while the lease is still valid. Such a node may not be receiving the log, and so
+        # cannot know which VMs have failed over. If that node regained an expired lease, it could
+        # thaw a guest that now runs elsewhere. The lease is left to expire instead, so that the VMs
+        # fail over and do not stay frozen.
         def may_forward() -> bool:
             return self.guard.lease_holds and bool(self.guard.instructions.guarded)
 

@@ -28,8 +28,8 @@ class BootRecord(Value, frozen=True):
     """One boot of a host, with the autostarts that remain.
 
     `due` maps the UUID of each VM that still waits to start to its power generation when the boot
-    was recorded. A later generation means that the autostart was proposed or that a user made a
-    power request. A user's request takes precedence over the autostart.
+    was recorded. If the VM's generation has increased since, either the autostart was proposed or a
+    user made a power request. A user's request takes precedence over the autostart.
     """
 
     id: str
@@ -62,8 +62,8 @@ def _should_autostart(vm: VmRecord, due: Mapping[str, int]) -> bool:
         return False
     if not vm.settled and vm.power is Power.RUNNING and vm.action not in _RUNNING_GUEST_ACTIONS:
         # A start was pending when the host went down, so request a new start. The old request is
-        # not enough: the log may still hold a report from before the boot that marks the old
-        # request as done.
+        # not enough: a report that was proposed before the boot may still be applied, and would
+        # mark the old request as done although the guest is now off.
         return True
     if vm.spec.autostart is Autostart.PREVIOUS:
         return vm.report.state in _ON or due.get(vm.uuid) == vm.power_generation

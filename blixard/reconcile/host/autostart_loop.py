@@ -5,10 +5,11 @@ that belongs to this node in the local state may have failed over to another nod
 are not touched meanwhile.
 
 If the host has booted, the loop records in a local file which VMs must start. The file is written
-before reconciliation can report those VMs as off. The loop then proposes a start for each VM. A
-start is valid only if the VM has had no other power change since the file was written. A crash
-between two steps therefore neither loses nor repeats a start. VMs later in the autostart order are
-held back. On a cordoned node, the VMs start only after the node is uncordoned.
+before reconciliation reports those VMs as off, because the state then no longer shows which VMs
+were running. The loop then proposes a start for each VM. A start is valid only if the VM has had no
+other power change since the file was written. A crash between two steps therefore neither loses nor
+repeats a start. VMs later in the autostart order are held back. On a cordoned node, the VMs start
+only after the node is uncordoned.
 """
 
 from __future__ import annotations
@@ -136,7 +137,8 @@ class AutostartLoop:
     async def _advance(self, boot: BootRecord) -> tuple[BootRecord, float | None]:
         """Propose the due starts and release the next VMs in the autostart order.
 
-        Return the remaining work and the maximum number of seconds to wait.
+        Return the record of the VMs that are still due, and the maximum number of seconds until the
+        next call.
         """
         try:
             remaining = await self._propose_starts(prune_finished(boot, self._vms(boot.due)))

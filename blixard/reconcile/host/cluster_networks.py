@@ -29,8 +29,8 @@ class _Attachment(NamedTuple):
 class ClusterNetworkView:
     """Returns the cluster networks for the newest state. May be called from any thread.
 
-    The result is the same object until something changes that affects a network. Only the VMs that
-    have changed are read, because most changes of the state are status reports.
+    The result is the same object until something changes that affects a network. Most state changes
+    are a status report of one VM, so a call reads only the VMs that have changed.
     """
 
     def __init__(self, node: str, state: Callable[[], ClusterState]) -> None:

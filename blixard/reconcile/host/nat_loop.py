@@ -99,7 +99,8 @@ class NatLoop:
     async def _reconcile_names(self) -> None:
         """Update the DNS names at each wake-up, even if they have not changed.
 
-        A VM's status report may mean that the network was just created and has no names yet.
+        The wake-up may come from a VM whose start has just created the libvirt network, which then
+        has no names yet.
 
         This is a separate task, so that port forwarding does not wait for a hung libvirtd.
         """

@@ -2,8 +2,8 @@
 
 A cluster network is a guest network that is defined for all nodes in the replicated state, such as
 a VLAN or a VXLAN. The host creates its part of a network when a guest needs the network. This loop
-then follows the VMs and nodes that come and go, removes deleted networks, and repairs what other
-programs on the host have removed.
+then updates the network as VMs and nodes come and go, removes deleted networks, and repairs what
+other programs on the host have removed.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ DEBOUNCE_SECONDS = 0.05
 """The pause between two rounds, so that a burst of changes causes one round."""
 RETRY_SECONDS = 5.0
 CHECK_SECONDS = 30.0
-"""The interval at which all networks are checked, which also notices changed DNS records."""
+"""The interval at which all networks are checked.
+
+The check also notices if the host name of another node resolves to a new address.
+"""
 
 
 class NetworkLoop:

@@ -1,7 +1,8 @@
 """Examines this node's storage pools and reports their state, with one task per pool.
 
-Each node writes a token file into a pool. In a shared pool, a node becomes *verified* when a
-verified node finds that file, which proves that both nodes see the same file system.
+Each node writes a token file into a pool. In a shared pool, each node after the first becomes
+*verified* when an already verified node finds the new node's file. This proves that both nodes see
+the same file system.
 """
 
 from __future__ import annotations

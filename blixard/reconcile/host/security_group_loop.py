@@ -1,7 +1,8 @@
 """The control loop that keeps a host's security group filters current.
 
-The filters are also loaded before a guest in a security group starts. This loop follows the changes
-of rules, labels and tap devices, and restores the filters after a reload of the host's firewall.
+The filters are also loaded before a guest in a security group starts. This loop updates the filters
+when rules, VM labels or tap devices change, and restores the filters after a reload of the host's
+firewall.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ RETRY_SECONDS = 2.0
 class SecurityGroupLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    :param export_path: see `Enforcer.use`.
+    :param export_path: receives a copy of the filters, for the host's firewall to include.
     :param wake_vm: wakes the worker of the VM with the given UUID.
     :param on_filtered: called after each successful round with the number of filtered interfaces.
     :param on_outdated: called after each round with whether the round has failed.
@@ -64,7 +65,10 @@ class SecurityGroupLoop:
             self._tasks.append(spawn(work, name="security groups", on_failure=self._on_failure))
 
     def confirm(self) -> None:
-        """Note that a quorum has confirmed the node's state."""
+        """Record that a quorum has confirmed that this node's state is current.
+
+        Until this call, the filters that an earlier daemon has left are not replaced.
+        """
         self._enforcer.confirm()
         self._wakeup.set()
 

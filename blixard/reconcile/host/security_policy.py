@@ -25,8 +25,8 @@ class _Member(NamedTuple):
 class PolicyView:
     """Returns the policy for the newest state. May be called from any thread.
 
-    The result is the same object until the policy changes. Only the VMs that have changed are read,
-    because most changes of the state are status reports.
+    The result is the same object until the policy changes. Most state changes are a status report
+    of one VM, so a call reads only the VMs that have changed.
     """
 
     def __init__(self, node: str, state: Callable[[], ClusterState]) -> None:

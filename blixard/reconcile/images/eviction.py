@@ -1,8 +1,8 @@
 """Decides which image replicas a node evicts, and which images it has space for. Pure.
 
 A needed replica is never evicted. `blixard.state.images.replicas.drop_blocker` checks this here,
-and again when the drop is applied. Other replicas are evicted by the cluster's rules or to free
-space.
+and again when the state machine applies the eviction. Other replicas are evicted by the cluster's
+rules or to free space.
 
 An image replica is one node's copy of an image. A prefetch fetches an image before any VM needs it.
 """
@@ -102,7 +102,7 @@ def evictable_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -
 
 def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: frozenset[str]) -> bool:
     # This quick test gives the answer for most replicas. `drop_blocker` is slower, because it sorts
-    # all VMs of the node in order to name one in its message.
+    # all VMs of the node in order to name a VM in its message.
     if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
     return not drop_blocker(state, sha256, node, replica_nodes)

@@ -1,8 +1,8 @@
 """The control loop for a node's image replicas: fetches wanted replicas, evicts unneeded ones.
 
 The loop wakes on state changes and also periodically, because no event announces that a replica has
-been unused for too long, that the disk is filling up, or that another node has not fetched its
-replica.
+been unused for too long, that the disk is filling up, or that this node should create a replica
+that another node has failed to fetch.
 """
 
 from __future__ import annotations

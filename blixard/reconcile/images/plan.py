@@ -35,7 +35,7 @@ ZONE, REGION = "zone", "region"
 TAKEOVER_MS = 300_000
 """How long a replica may be missing before an additional node creates it.
 
-The node that was chosen first may be down.
+One node is chosen to create each missing replica, but that node may be down.
 """
 LAUNCHES_MIN = 2
 """The number of launches that predict a need for an image. A single launch may be a test."""
@@ -150,7 +150,10 @@ def predict_images(state: ClusterState, node: str) -> dict[str, str]:
 
 
 def count_missing_replicas(state: ClusterState, records: list[ImageRecord]) -> int:
-    """Return how many replicas an image lacks. Pinned and prefetched replicas count as present."""
+    """Return how many replicas an image lacks.
+
+    A replica that a pin or a prefetch requests counts as present, even before it is fetched.
+    """
     return max(0, desired_replica_count(state, records) - len(_assigned_nodes(state, records)))
 
 

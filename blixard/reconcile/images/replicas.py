@@ -30,7 +30,10 @@ from blixard.state.images.sources import source_nodes
 _log = structlog.get_logger(__name__)
 
 DROP_APPROVAL_SECONDS = 30.0
-"""How long to wait for the cluster to approve a drop. The replica is unusable during the wait."""
+"""How long to wait for the cluster to approve the removal (drop) of a replica.
+
+The replica is unusable during the wait.
+"""
 
 TransferCallback = Callable[[Transfer], Awaitable[None]]
 
@@ -57,7 +60,8 @@ class ImageReplicaPorts:
 class ImageReplicas:
     """Fetches and removes this node's image replicas.
 
-    No other code may fetch a replica, or remove the replica of an image that has a record.
+    No other code may fetch a replica, or remove the replica of an image that is recorded in the
+    cluster state.
     """
 
     def __init__(self, ports: ImageReplicaPorts) -> None:

@@ -90,7 +90,8 @@ def hold_replica(
     """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
     Even a newly imported image may have to be fetched. If other nodes already have the same
-    content, this node may evict the file before the import is recorded.
+    content, the imported file looks like a surplus replica, and this node may evict it before the
+    import is recorded.
 
     :raises BlixardError: if the image cannot be fetched.
     """

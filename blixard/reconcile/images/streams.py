@@ -1,9 +1,9 @@
 """Serves an image to this node's guests while the node is still fetching that image.
 
 Each streaming VM has a `VmStream`, which keeps the image's transfer and the guest's NBD export
-running, and resumes the guest after a failed read. These tasks need no quorum, and run beside the
-VM's worker, which is idle during a migration. `blixard.reconcile.vm.streaming` decides when
-streaming begins and ends.
+running, and resumes the guest after a failed read. A stream needs no quorum. It is separate from
+the worker task that reconciles the VM, because that worker is idle during a migration.
+`blixard.reconcile.vm.streaming` decides when streaming begins and ends.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ The pause is short because the guest's reads of missing chunks fail while no tra
 """
 OTHER_RETRY_SECONDS = 5.0
 TRACE_SECONDS = 120.0
-"""How long after a guest's start the order of its reads (the boot trace) is recorded."""
+"""For how long a booting guest's reads are recorded. Their order is the boot trace."""
 START_WAIT_SECONDS = 5.0
 """How long a start waits for the image's header before the worker reports the delay."""
 
@@ -95,8 +95,9 @@ class VmStream:
 
     `message` is the text for the VM's status, and `transfer` is the progress of the transfer.
 
-    `switch_error` is why the last switch to the local image failed, and `switch_retry_at` is the
-    monotonic time before which the switch is not tried again.
+    Once the image is complete, the VM's disk is switched from NBD to the local file. `switch_error`
+    is why the last switch failed, and `switch_retry_at` is the monotonic time before which the
+    switch is not tried again.
     """
 
     def __init__(self, ports: StreamPorts, vm: VmRecord, wake: Callable[[], None]) -> None:
@@ -175,7 +176,7 @@ class VmStream:
             export = await self._open_export()
             await export.serve()
             self._export_error = ""
-            # QEMU reconnects only when a read fails, so the first resume after a restart of the
+            # QEMU reconnects only when a read fails, so the first resume after a restart of the NBD
             # server may pause the guest again. The next tick then repeats the resume.
             if observed.has_disk_error and vm.power is not Power.PAUSED:
                 await export.check(TICK_SECONDS)

@@ -2,7 +2,7 @@
 
 A live migration uses QEMU's native TLS where that is possible and faster. Otherwise the data goes
 through a tunnel that Blixard opens between the two nodes. The tunnel is opened in both cases,
-because it also carries the heartbeat.
+because it also carries the heartbeat between the two nodes.
 """
 
 from __future__ import annotations
@@ -107,7 +107,8 @@ async def _negotiate_native(
             try:
                 return attempt, await _request_offer(ports, operation, encode(attempt.request))
             except BlixardError as error:
-                # No pause is needed, because the target waits before it reports that it is busy.
+                # Retry without a pause, because the target has already waited before it reported
+                # that it is busy.
                 is_busy = (error.field, error.code) == (NATIVE_FIELD, Code.CONFLICT)
                 if not is_busy or time.monotonic() >= deadline:
                     raise

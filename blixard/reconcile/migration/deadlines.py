@@ -31,7 +31,7 @@ PROGRESS_SECONDS: Mapping[OperationState, float] = {
 }
 """How long a migration may stay in each state without progress."""
 SCANNED_MIB_PER_SECOND = 8192
-"""A live transfer's deadline grows by one second for this many MiB of virtual disk size.
+"""The assumed rate at which QEMU scans the disks, which extends a live transfer's deadline.
 
 QEMU reports no progress while it scans a disk's tables and zeroes the new disk, which takes time in
 proportion to the virtual size.
@@ -47,7 +47,8 @@ OFFLINE_SECONDS = 600.0
 UNREACHABLE_SECONDS = 10.0
 """How long a migration waits for a node that is marked unreachable.
 
-The mark may be stale, because a new leader needs a few seconds to record that it reaches the node.
+The wait allows for a stale mark: a new leader needs a few seconds to record that the node is
+reachable again.
 """
 CANCEL_SECONDS = 5.0
 """How long the leader waits for the source to end a cancelled migration.
@@ -90,8 +91,8 @@ def active_migrations(state: ClusterState) -> list[OperationRecord]:
 def progress_key(migration: OperationRecord) -> tuple[object, ...]:
     """Return a value that changes when a migration makes progress.
 
-    While preparing, the target reports image downloads in the message. Later messages only explain
-    a delay, and do not count.
+    While preparing, the target reports image downloads in the message. A new message therefore
+    counts as progress. In later states, a message only explains a delay, and does not count.
     """
     message = migration.message if migration.state is _S.PREPARING else ""
     done = migration.progress.bytes_done

@@ -23,8 +23,9 @@ async def wait_for_local_image(
 ) -> bool:
     """Wait until the VM's root disk is local, or until the migration is aborted.
 
-    Return whether there was a wait, after which the caller's records are stale. The VM's worker is
-    idle during a migration, so this function also switches the disk to the local image.
+    Return True if the call had to wait; `operation` and `vm` are then stale. Normally the VM's
+    worker switches the disk from NBD to the fetched image. That worker is idle during a migration,
+    so this function makes the switch.
     """
     vms, reported = ports.vms, ""
     while vm.report.streaming is True and not abort_reason(operation, vm) and not operation.ended:

@@ -1,8 +1,8 @@
 """The control loop for the migrations in which this node is the source or the target.
 
-Each such migration gets a participant, which plans one step, executes it, and plans again. Before
-each step the participant catches up with all committed commands, because a step planned on stale
-state could remove a guest that has just arrived.
+Each such migration gets a *participant*: a task that plans one step, executes it, and plans again.
+Before each step the participant catches up with all committed commands, because a step planned on
+stale state could remove a guest that has just arrived.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class MigrationLoop:
         await asyncio.gather(*(participant.close() for participant in self._participants.values()))
 
     def on_domain_event(self, uuid: str) -> None:
-        """Handle a hypervisor event for a guest, which may have arrived."""
+        """Handle a hypervisor event, which may mean that an incoming guest has arrived."""
         for participant in self._participants.values():
             participant.on_domain_event(uuid)
 
@@ -86,7 +86,7 @@ class MigrationLoop:
         return await participant.target.admit(operation, native_request)
 
     def answer_probe(self, source: str) -> bytes:
-        """Await a probe of the ports for native TLS, and return the encoded `ProbeOffer`.
+        """Open ports for `source` to test QEMU's native TLS; return the encoded `ProbeOffer`.
 
         :raises BlixardError: if this node cannot receive a migration with native TLS.
         """
@@ -255,8 +255,8 @@ class _Participant:
         step = next_step(operation, vm, self._ports.vms.node)
         if step is Step.RECEIVE and self.target.withdraw():
             # This node had already prepared for the guest, and has just withdrawn that preparation
-            # so that no source can use it. Plan again on fresh state before preparing again,
-            # because the guest may have arrived since the state was read.
+            # so that no source can use it. Preparing again would destroy a guest that has arrived
+            # since the state was read, so first plan again on fresh state.
             return Step.NOTHING
         if step is not Step.NOTHING:
             log = _log.debug if step is Step.WATCH else _log.info

@@ -1,4 +1,4 @@
-"""The steps of a migration onto the VM's replica, on the target and on the source.
+"""Both nodes' steps in a migration whose target already has a replica of the VM's disks.
 
 The target *lends* its replica: the migration writes into the replica's files, and the writes are
 rolled back if the migration fails. The source sends only the changed blocks. The source's disks
@@ -141,7 +141,7 @@ async def split_source(
 
 
 def _disk_sizes(state: ClusterState, vm: VmRecord) -> Mapping[str, int]:
-    """Return the virtual size that each of the VM's disks should have, by the key in a replica."""
+    """Return the virtual size that each of the VM's disks should have, keyed as in `_disk_key`."""
     volumes = (state.volumes[disk.volume] for disk in vm.spec.disks)
     return {ROOT_DISK_KEY: vm.disk_bytes} | {v.uuid: v.size_mib * MIB for v in volumes}
 

@@ -75,7 +75,8 @@ def cancel_reason(operation: OperationRecord, vm: VmRecord) -> str:
 def should_run_on_target(operation: OperationRecord, vm: VmRecord) -> bool:
     """Return whether the target starts or resumes the guest at the end of the migration.
 
-    Later power requests are left to the VM's worker on the target.
+    A power request made during the migration may still be pending. The target's VM loop carries it
+    out afterwards.
     """
     if vm.deleting or is_forced_off(vm) or operation.way is MigrationWay.OFFLINE:
         return False

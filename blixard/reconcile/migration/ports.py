@@ -49,9 +49,9 @@ class MigrationPorts:
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down if it is stopped for the
-    migration and restarted on the target. `prefers_native_tls` selects native TLS even where the
-    tunnel is faster. `on_attempt` is called with the data path of each outgoing attempt. `now_ms`
-    returns Unix time.
+    migration and restarted on the target. `prefers_native_tls` selects QEMU's own TLS even where
+    Blixard's tunnel between the nodes is faster. `on_attempt` is called with the data path of each
+    outgoing attempt. `now_ms` returns Unix time.
     """
 
     vms: ReconcilePorts

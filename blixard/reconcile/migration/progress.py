@@ -21,7 +21,7 @@ class TransferProgress:
     def __init__(self) -> None:
         self._last = MigrationProgress(stage=MigrationStage.STARTING)
         self._paused_since = 0.0
-        self._rate = 0  # The last measured rate, used to estimate other migrations.
+        self._rate = 0  # The last measured rate, used to predict how long later migrations take.
 
     def update(self, progress: MigrationProgress) -> None:
         """Record a report of the hypervisor."""

@@ -23,7 +23,7 @@ async def shut_down(
     """Press the power button until the guest is off. Return False if it does not shut down.
 
     A button press cannot be undone. This function therefore waits for the shutdown even if
-    `is_wanted` becomes False. The caller can then start the guest again.
+    `is_wanted` becomes False. Once the guest is off, the caller can start it again.
 
     :param timeout_seconds: the maximum number of seconds to wait.
     :param is_wanted: returns whether the guest should still be shut down.

@@ -139,8 +139,9 @@ class MigrationSource:
             return
         changes = SourceChanges(self._ports, vm, self._latest_operation)
         try:
-            # Require the pools of shared disks only for a live migration. Other migrations do not
-            # touch those disks, so a VM can leave a node that has lost the mount.
+            # Only a live migration needs the shared storage pools to be mounted here. Other
+            # migrations do not touch shared disks, so a VM can leave a node that has lost the
+            # mount.
             await self._ports.vms.pools.require(
                 disk
                 for disk in disks_of(self._ports.vms.state(), vm)
@@ -186,9 +187,9 @@ class MigrationSource:
         if self._operation.sending is True:
             if self._operation.way is MigrationWay.RESTART:
                 await self._try_shut_down()  # An earlier attempt may have pressed the power button.
-            # An earlier attempt may have killed QEMU and proposed to transfer the run permit, and
-            # that proposal may still be in flight. Invalidate the proposal before the guest
-            # restarts here.
+            # QEMU may seem to have crashed because an earlier attempt killed it after sending the
+            # guest. That attempt's proposal to transfer the run permit may still be in flight.
+            # Invalidate the proposal before the guest restarts here.
             elif await self._has_crashed() and not await self._invalidate_earlier_commands():
                 return
         await self._handle_abort()
@@ -276,7 +277,8 @@ class MigrationSource:
         tasks = [self._spawn_helper(work) for work in background]
 
         def on_left() -> None:
-            # The guest is paused until the report is applied, so report first and clean up later.
+            # The guest stays paused until the target has the run permit, so release the permit now,
+            # without waiting for `send` to return.
             for task in tasks:
                 task.cancel()
             self._early_release = self._spawn_helper(self._release_permit())
@@ -360,9 +362,8 @@ class MigrationSource:
 
         This task is cancelled when `send` returns.
 
-        An abort waits for both QEMU processes. If the target hangs, closing the tunnel stops the
-        source from waiting for it. If the source's own QEMU hangs, `limit` ends the wait for the
-        hypervisor.
+        An abort waits for both QEMU processes. If the target's QEMU hangs, closing the tunnel ends
+        that wait. If the source's QEMU hangs, the timeout `limit` interrupts `send`.
         """
         await self._wait_for_abort_request()
         with suppress(TimeoutError):
@@ -493,7 +494,8 @@ class MigrationSource:
     async def _restore_disks(self) -> bool:
         """Merge the migration's temporary files back into the disks.
 
-        Return False if the merge fails, in which case the VM's worker retries the merge.
+        Such files hold the changed blocks if the target has a replica of the disks. Return False if
+        the merge fails, in which case the VM's worker retries the merge.
         """
         try:
             try:

@@ -33,9 +33,10 @@ _log = structlog.get_logger(__name__)
 
 
 class SourceChanges:
-    """The two steps of one attempt. Each returns False if the attempt must end without sending.
+    """The two steps that precede sending: `check`, and then `split`.
 
-    Both steps do nothing if the target has prepared for a full copy.
+    Each step returns False if the migration attempt must end without sending. If the target has
+    prepared for a full copy, nothing is measured or split.
 
     :param operation: returns the newest known record of the migration.
     """
@@ -63,7 +64,7 @@ class SourceChanges:
         return True
 
     async def split(self, wait_for_abort: Callable[[], Coroutine[Any, Any, None]]) -> bool:
-        """Separate the changes for sending. The work is interrupted if `wait_for_abort` returns."""
+        """Split the disks. The split is cancelled if `wait_for_abort` returns first."""
         if self._plan is None:
             return True
         work = split_source(self._ports.vms, self._vm, self._plan, self._ports.now_ms())

@@ -1,9 +1,10 @@
-"""Decides which side has the newest data if a migration's source lost power at the switchover.
+"""Decides which node has the newest data if a migration's source lost power at the switchover.
 
-The target had the complete guest, but the source never got the confirmation. The source's
-hypervisor may then have resumed its own guest. If that guest wrote to its disks, the target lacks
-those writes, so the source's disks must be kept. If the source's disks have not been written since
-the transfer, the target's copy is equally new and also has the guest's memory.
+In this situation, the target has received the complete guest, but the source never got the
+confirmation. The source's hypervisor may then have resumed its own guest. If that guest wrote to
+its disks, the target lacks those writes, so the source's disks must be kept. If the source's disks
+have not been written since the transfer, the target's copy is equally new and also has the guest's
+memory.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ async def has_ended_after_transfer(
 ) -> bool:
     """Return whether the source's guest is off and has written nothing since its transfer.
 
-    The source's hypervisor resumes its guest only after several seconds without an answer, while
-    the target reports the arrival after one second. A write that is newer than that report
-    therefore comes from a resumed guest.
+    The disks' modification times are compared with the time at which the target reported the
+    guest's arrival. The target reports after one second, but the source's hypervisor resumes its
+    guest only after several seconds without a confirmation. Any write by a resumed guest is
+    therefore newer than the report.
     """
     if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
         return False

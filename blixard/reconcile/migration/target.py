@@ -51,7 +51,8 @@ _log = structlog.get_logger(__name__)
 PERMIT_WAIT_SECONDS = 1.0
 """How long the target waits for the run permit before it reports that the guest has arrived.
 
-The permit usually arrives at once, so waiting usually saves the log entry for the report.
+The report is needed only if the source does not hand over the permit. The permit usually arrives at
+once, so waiting saves a log entry.
 """
 
 
@@ -64,7 +65,7 @@ class MigrationTarget:
         self._layout: TargetLayout | None = None
 
     def withdraw(self) -> bool:
-        """Discard the preparation, so that no source can use it.
+        """Discard the result of `prepare`, so that `admit` cannot offer it to a source.
 
         Return True if there was a preparation that had not been offered to a source yet.
         """
@@ -108,8 +109,9 @@ class MigrationTarget:
         from the first attempt would remain visible in them.
 
         :param native_request: an encoded `NativeRequest`; empty if the data uses the tunnel.
-        :raises BlixardError: UNAVAILABLE if this node must prepare again. If native TLS is refused,
-            the preparation stays available for the tunnel.
+        :raises BlixardError: UNAVAILABLE if this node must prepare again. If this node refuses
+            QEMU's native TLS, the preparation is kept, so that the source can ask again for the
+            tunnel.
         """
         if (layout := self._layout) is None:
             raise _prepare_again_error(operation)

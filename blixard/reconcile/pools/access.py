@@ -1,8 +1,8 @@
 """Checks that a storage pool is mounted and responds, before a loop touches a file in it.
 
-A call on a hung mount cannot be interrupted. Loops share their threads and their connections to
-libvirt, so such calls would soon stall all VMs. Each step on a pool therefore begins with a probe
-in a thread of its own, and a pool never has more than one probe outstanding.
+A call on a hung mount cannot be interrupted. The control loops share their threads and their
+connections to libvirt, so such calls would soon stall all VMs. Each step on a pool therefore begins
+with a probe in a thread of its own, and a pool never has more than one probe outstanding.
 """
 
 from __future__ import annotations
@@ -127,7 +127,10 @@ class PoolAccess:
                     raise BlixardError(Code.CONFLICT, message)
 
     async def available_layouts(self, *, with_shared: bool = False) -> list[Layout]:
-        """Return the layouts of the local pools that this node can use now."""
+        """Return the directory layouts of the pools that this node can use now.
+
+        Shared pools are included only if `with_shared` is true.
+        """
         paths = self.paths
         return [
             paths.layout(name)
@@ -136,7 +139,7 @@ class PoolAccess:
         ]
 
     async def require_local_layouts(self, files: Sequence[str] | None = None) -> list[Layout]:
-        """Return the layouts of the local pools in which this node may have files.
+        """Return the directory layouts of the non-shared pools where this node may have files.
 
         :param files: if given, only the pools that contain one of these paths count.
         :raises BlixardError: UNAVAILABLE unless all of those pools are mounted and respond.

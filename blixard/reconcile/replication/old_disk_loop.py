@@ -98,10 +98,10 @@ class OldDiskLoop:
         ports, uuid = self._ports, old_disk.vm
         if not await in_thread(ports.files(uuid).split_files):
             return
-        # The migration left a replica whose files are hard links to the disks, so the merge would
-        # change that replica. If the migration got as far as transferring the run permit, the state
-        # lists the replica, and its links are replaced with copies. Otherwise the replica is not
-        # needed and is removed.
+        # The migration prepared this node's disks to serve as the VM's replica, by hard-linking
+        # them into the replica store. The merge would therefore change that replica too. If the
+        # migration got as far as transferring the run permit, the state lists the replica, and its
+        # links are replaced with copies. Otherwise the replica is not needed and is removed.
         if uuid in ports.state().replicas_by_node.get(ports.node, ()):
             await ports.replicas.unshare(uuid)
         else:

@@ -47,8 +47,8 @@ def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the daemon stops the guest before a host shutdown.
 
     Two kinds of guests need the daemon while they shut down. For a replicated guest, the daemon
-    sends the last writes. For a guest whose base image is still being fetched, the daemon serves
-    that image over NBD.
+    sends the last writes to the replicas. For a guest whose base image is still being fetched, the
+    daemon serves that image over NBD.
     """
     has_replica = any(replica.is_whole for replica in vm.kept_standbys)
     needs_daemon = has_replica or vm.report.streaming is True
@@ -56,7 +56,7 @@ def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
-    """Return whether a replica is up to date, and stays so until the VM is changed or started.
+    """Return whether a stopped VM's replica needs no update until the VM changes or starts.
 
     `vm.rest` is a token that stays the same while the VM stays off and unchanged, and is '' while
     the guest is on. `replica.at_rest` is the value of that token at the replica's last update.

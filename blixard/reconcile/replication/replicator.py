@@ -39,7 +39,7 @@ REPORT_SECONDS = 10.0
 _REPORT_AFTER_CONFLICTS = 3
 """The number of consecutive conflicts after which an error is reported.
 
-A conflict means that other work on the disks interrupted the transfer. The transfer resumes
+A conflict means that another operation on the disks interrupted the transfer. The transfer resumes
 promptly, so conflicts matter only if the transfer makes no progress.
 """
 _EARLY_RETRIES_MAX = 4
@@ -62,7 +62,7 @@ class _ReplicaState:
 
     `latest_record` is the replica's status that has not been reported yet. `served_request` is the
     number of the last `send_last_changes` request that has completed or failed. `early_retries`
-    counts the checkpoints taken before a change of the VM's volumes had reached the guest.
+    counts the retries that `_EARLY_RETRIES_MAX` limits.
     """
 
     latest_record: StandbyRecord | None = None

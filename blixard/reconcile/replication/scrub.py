@@ -48,8 +48,9 @@ class ReplicaScrubber:
         self._store = ports.vms.replicas
         self._wakeup = asyncio.Event()
         self._unchecked: set[str] = set()
-        # Both hold times on the monotonic clock, by VM UUID. A transfer clears `_idle_until`, but
-        # not `_postponed`, which is the backoff after an error.
+        # Both dicts map a VM's UUID to the monotonic time until which its replica is skipped. A
+        # replication transfer clears `_idle_until`, but not `_postponed`, which is the backoff
+        # after an error.
         self._idle_until: dict[str, float] = {}
         self._postponed: dict[str, float] = {}
 
@@ -59,7 +60,10 @@ class ReplicaScrubber:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Check the files of all replicas without a rate limit, then scrub those that are due."""
+        """Check each replica's file structure once, then scrub replicas as they become due.
+
+        Only the scrubs are rate-limited.
+        """
         with suppress(BlixardError):  # `_run_round` gets the same error and logs it.
             self._unchecked = await self._store.uuids()
         while True:
