@@ -16,9 +16,9 @@ from blixard.state.pools.disks import volume_disk
 class VolumeFiles:
     """Creates, grows and removes the files of recorded volumes.
 
-    Operations on one volume run in order. An attach therefore waits for a resize that began while
-    the volume was detached. If a resize runs after the attach, the resize is performed through the
-    VM's domain.
+    Operations on one volume run in order. Attaching a volume calls `ensure_exists`, and therefore
+    waits for a resize that began while the volume was detached. If a resize runs after the attach,
+    the resize is performed through the VM's domain.
     """
 
     def __init__(self, backend: Backend, pools: PoolAccess) -> None:

@@ -75,7 +75,7 @@ class ReplicationSourceLoop:
             _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
     def guests_to_shut_down(self) -> set[str]:
-        """Return the UUIDs of the guests that must shut down before their host."""
+        """Return the UUIDs of the guests that the daemon stops before the host shuts down."""
         state = self._ports.vms.state()
         return {
             vm.uuid
@@ -84,13 +84,13 @@ class ReplicationSourceLoop:
         }
 
     async def shut_guests_down(self) -> None:
-        """Shut down the guests that must stop before blixardd; see `should_stop_before_host`.
+        """Shut down the guests that still need the daemon; see `should_stop_before_host`.
 
-        `close` sends their last writes. This method reads the hypervisor's events, so all other
-        readers must have stopped.
+        A later call of `close` replicates their last writes. This method consumes the hypervisor's
+        event stream, so stop all other consumers of that stream first.
         """
-        # Also send the changes before the guests shut down, because the replica nodes may be
-        # shutting down too.
+        # Send the pending changes first. The replica nodes may be shutting down too, and may be
+        # gone by the time the guests are off.
         await self._send_all_last_changes()
         wakeups = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
         event_task = spawn(

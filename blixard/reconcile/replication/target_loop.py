@@ -119,8 +119,9 @@ class ReplicationTargetLoop:
             return
 
         async def check_permit() -> None:
-            # If no quorum is reachable, use the local state so that replication continues. This
-            # node cannot take the VM over before its state shows the new run permit.
+            # If no quorum is reachable, use the local state so that replication continues. That is
+            # safe, because a failover to this node begins only after the local state shows the new
+            # run permit, and the check below then rejects the old sender.
             with suppress(BlixardError):
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)
@@ -144,9 +145,9 @@ class ReplicationTargetLoop:
         ports = self._ports
 
         def watched() -> tuple[object, ...]:
-            # A late report from the VM's node can list a damaged replica as complete again. While
-            # such a replica is listed, watch all VMs so that this node notices such a report and
-            # reports the damage again.
+            # A late report from the VM's node can list a damaged replica as complete again. This
+            # node must then report the damage again. It therefore watches all VM records for as
+            # long as a damaged replica is listed as complete.
             state = ports.state()
             listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
             return state.replicas_by_node.get(ports.node), state.vms if listed else None

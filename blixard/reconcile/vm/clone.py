@@ -23,7 +23,7 @@ from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.streaming import streaming_blocker
 
 PROGRESS_SECONDS = 2.0
-"""How often a long copy reports its progress. Each report is a log entry."""
+"""How often a long copy reports its progress. Each report is a Raft log entry."""
 
 
 async def clone_disks(
@@ -35,9 +35,9 @@ async def clone_disks(
 
     The copy ends early if the clone is deleted or `is_closing` returns True.
 
-    :raises BlixardError: FAILED_PRECONDITION if the source is gone. If `record.cloning` is unset,
-        the root disk's file is copied as it is, which fails with the same code if the source is
-        running or has snapshots. Errors of the hypervisor's copy are passed on.
+    :raises BlixardError: FAILED_PRECONDITION if the source is gone. A plain clone (`record.cloning`
+        is unset) copies the root disk's file as it is, so that error is also raised if its source
+        is running or has snapshots. Errors of the hypervisor's copy are passed on.
     """
     assert isinstance(record.clone_of, str)
     source = ports.state().vms.get(record.clone_of)
@@ -47,8 +47,8 @@ async def clone_disks(
             f"the source VM of the clone (UUID {record.clone_of}) was deleted before its disk was "
             f"copied: delete {record.name} too",
         )
-    # Check the source again. Changes to the source VM are restricted only until the clone fails, so
-    # the source may have changed before a retry.
+    # Repeat the checks that the source passed when the clone was requested. Once a copy has failed,
+    # the source VM is no longer protected from changes, so it may differ on a retry.
     cloning = record.cloning
     if (
         reason := snapshots_blocker(source)

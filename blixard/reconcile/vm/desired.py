@@ -1,4 +1,4 @@
-"""Builds a VM's desired domain, and protects its images from removal while it is in use."""
+"""Builds a VM's desired domain, and keeps the VM's images stored while the caller uses it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,8 @@ async def desired_domain(
 
     :param progress_callback_for: given an image's name, returns the callback for its transfer
         progress.
-    :param is_streamed: whether the root disk reads its image over NBD, instead of waiting for it.
+    :param is_streamed: whether the root disk reads its base image over NBD. If so, this function
+        does not wait for that image to be fetched.
     :raises BlixardError: if an image cannot be fetched or the user-data cannot be decrypted.
     """
     async with AsyncExitStack() as stack:

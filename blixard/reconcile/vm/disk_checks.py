@@ -1,8 +1,8 @@
 """Checks the disks of this node's VMs after a failure and before a start, and reports damage.
 
 While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only the
-check before a requested start clears the report. A successful background check does not clear the
-report, because a write to a truncated file can extend the file and hide the damage.
+check before a requested start clears the recorded damage. A successful check after a failure does
+not, because a write to a truncated file can extend the file and hide the damage.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ async def find_damage(
 async def report_damage(
     ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]
 ) -> None:
-    """Report the damage, unless it is already recorded or some node is too old to record it."""
+    """Report the damage, unless it is already recorded or some node's version cannot record it."""
     if disks == (vm.disk_damage or ()):
         return
     if disks:

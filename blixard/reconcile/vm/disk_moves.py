@@ -80,7 +80,7 @@ class DiskMover:
         return False
 
     async def advance(self, disks: Sequence[StoredDisk], vm: VmRecord | None) -> float | None:
-        """Take the next step for disks whose domain is up to date.
+        """Take the next step of a move. If there is a VM, its domain must be up to date.
 
         Return the seconds until the next call, or None if nothing is left to do.
         """
@@ -102,8 +102,8 @@ class DiskMover:
             await ports.read_index()
             if find_disk(ports.state(), disk.ref) != disk:
                 return True
-            # Remove the copy only if the disk's current file exists. After a restore of an old
-            # cluster state, the copy that is recorded as obsolete can be the disk's only file.
+            # Remove the obsolete copy only if the disk's current file exists. After a restore of an
+            # old cluster state, the copy that is recorded as obsolete can be the disk's only file.
             if not await in_thread(ports.pools.paths.disk(disk).exists):
                 return False
             await remove_copy(ports, disk, pool)
@@ -148,9 +148,10 @@ class DiskMover:
     ) -> None:
         """Run or continue the copy, and commit its result.
 
-        Only the call that follows `BeginDiskMove` may start a copy. An earlier call may have
-        proposed to abandon the move, and that proposal may still be in flight. If a later call
-        started a new copy, the proposal could be applied after the guest has switched to that copy.
+        Only the call that follows `BeginDiskMove` may start a copy. A call that resumes an
+        interrupted move must not, because a proposal to abandon the move may still be in flight.
+        That proposal could be applied after the guest has switched to the new copy, and the state
+        would then name the old file.
         """
         ports, target, error = self._ports, disk.location.target or "", ""
         move = self._describe(disk, vm, target, may_start=may_start)

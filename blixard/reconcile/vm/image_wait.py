@@ -21,7 +21,7 @@ class ImageWaiter:
         self._cancel_scope: asyncio.Timeout | None = None
 
     async def fetch_images(self, record: VmRecord, *, root: bool, discs: bool) -> bool:
-        """Fetch the image of the VM's `root` disk and its CD-ROM images (`discs`), as selected.
+        """Fetch the root disk's image if `root` is set, and the CD-ROM images if `discs` is set.
 
         Return False if the VM is deleted first.
 

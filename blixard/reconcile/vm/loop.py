@@ -25,7 +25,7 @@ EVENTS_RETRY_SECONDS = 1.0
 RESYNC_SECONDS = 60.0
 """How often each VM is observed even without an event.
 
-libvirt sends no event when a definition's devices or memory change, or when a signal stops QEMU.
+libvirt sends no event when a definition's devices or memory change, or when QEMU gets SIGSTOP.
 """
 
 

@@ -2,9 +2,9 @@
 
 The migration normally takes these steps. If the migration could not, the VM's worker does.
 
-A VM's disks are split while the changed blocks are kept in separate, temporary files for a
-migration. A rollback point is an internal snapshot that preserves a replica while a migration
-writes into the replica's files.
+A migration to a node with a replica of the VM sends only the changed blocks. It first *splits* the
+disks: the changed blocks are kept in separate, temporary files. A rollback point is an internal
+snapshot that preserves a replica while a migration writes into the replica's files.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def delete_own_chain(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Delete the checkpoint (dirty bitmap) that a failed migration took for this node.
+    """Delete the checkpoint (dirty bitmap) that a failed migration from this node left behind.
 
     If the migration had succeeded, the disks on this node would have become a replica at that
     checkpoint.

@@ -30,9 +30,10 @@ def sync_permits(
     The permit of a migrating VM is written and removed by its migration instead.
 
     :param changed: the VMs that have changed since the last successful call.
-    :param start_blocker: returns why a VM must not get its permit yet; see `Fencing`. After a host
-        boot, a VM with automatic failover must first be on the list of the self-fencing service
-        (the guard). libvirt's hook checks the node's lease only for the guests on that list.
+    :param start_blocker: returns why a VM must not get its permit yet; see `Fencing`. For example,
+        after a host boot, a VM with automatic failover must first be registered with the
+        self-fencing service (blixard-guard). Otherwise Blixard's libvirt hook would let the guest
+        start without checking the node's lease.
     :raises BlixardError: UNAVAILABLE if the files cannot be updated now.
     """
     epochs = files.epochs

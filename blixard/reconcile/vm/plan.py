@@ -204,9 +204,9 @@ def _plan_restart(
 ) -> PlannedStep:
     """Plan a restart: stop the guest, report the stop, and then start the guest.
 
-    A restart request increases the power generation by two. The report of the stop marks the first
-    of these generations as done. After a crash of the daemon, that report shows whether a running
-    guest has already been restarted.
+    A restart request increases the power generation by two: one for the stop and one for the start.
+    The report of the stop marks the first as done. After a crash of the daemon, that report shows
+    whether a running guest has already been restarted.
     """
     if record.report.power_generation == record.power_generation - 1:
         return _plan_start(observed, stopping, now)
@@ -336,8 +336,8 @@ def boot_report(record: VmRecord, observed: Observation, console_offset: int) ->
 def failure_report(record: VmRecord, message: str) -> VmReport:
     """Return the report for a request that was given up, with the reason.
 
-    If the guest is on as requested, only a change to the running guest has failed, so the VM is not
-    marked as failed.
+    The VM is not marked as failed if the guest is on and no power request is pending, because then
+    only a live change has failed.
     """
     on = record.report.state in {VmState.RUNNING, VmState.PAUSED}
     if record.settled and on:

@@ -66,8 +66,8 @@ async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation |
         await backend.destroy(vm.uuid)
         if vm.spec.disks and vm.kept_snapshots:
             await ports.pools.require_own(pooled)
-            # Delete the snapshots explicitly, because volumes outlive the VM, and `undefine` does
-            # not remove snapshots from shared disks.
+            # `backend.undefine` does not remove internal snapshots from disks in a shared pool.
+            # Delete them here, or they would remain in the volumes, which outlive the VM.
             for snapshot in await backend.snapshots(vm.uuid) if has_shared_disk(state, vm) else ():
                 await backend.snapshot_delete(vm.uuid, snapshot.name)
     await backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))

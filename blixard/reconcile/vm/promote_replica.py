@@ -38,7 +38,9 @@ async def wait_for_old_files(ports: ReconcilePorts, uuid: str) -> None:
 
 
 async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
-    """Promote the replica, or take shared disks over, and propose `FinishRecovery`. Idempotent.
+    """Promote the replica and propose `FinishRecovery`. Idempotent.
+
+    A VM on shared storage has no replica, so this node takes over the shared disks instead.
 
     Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 

@@ -1,11 +1,10 @@
 """Reverts a VM to a snapshot exactly once, using two power generations.
 
-A revert request increases the VM's power generation by two. First the worker marks the domain by
-writing the new generation into its definition, and reports the first of the two generations as
-done. The revert then replaces the domain's definition, which removes the mark. After a crash, the
-worker knows that the revert has happened if the first generation is reported as done and the mark
-is missing. The revert is therefore never repeated. A repeat would discard the guest's work since
-the first revert.
+A revert request increases the VM's power generation from N to N+2. First the worker marks the
+domain by writing N+2 into its definition, and reports generation N+1 as done. The revert then
+replaces the domain's definition, which removes the mark. After a crash, the worker knows that the
+revert has happened if N+1 is reported as done and the mark is missing. The revert is therefore
+never repeated. A repeat would discard the guest's work since the first revert.
 
 A VM's power generation is a counter that increases with each power request.
 """

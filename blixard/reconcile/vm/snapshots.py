@@ -73,8 +73,8 @@ def _next_action(
         if exists:
             return SnapshotAction.REPORT_READY
         due = record.report.power_generation >= snapshot.after and observed.state in _STABLE_STATES
-        # Wait while the guest still reads its base image over NBD. The switch to the local image
-        # copies the root disk, and the copy would lack the snapshot.
+        # Wait while the guest still reads its base image over NBD. Once the image has been fetched,
+        # the root disk is replaced with a copy, which would lack the snapshot.
         return SnapshotAction.TAKE if due and not observed.streaming else None
     if snapshot.state is SnapshotState.DELETING:
         return SnapshotAction.REMOVE if exists else SnapshotAction.REPORT_GONE
@@ -129,7 +129,8 @@ class SnapshotReconciler:
         pooled = (disk.location.pool for disk in disks_of(self._ports.state(), record))
         if await self._ports.pools.blocker(pooled):
             return False  # The worker is woken when the pool is available again.
-        # The hypervisor's list is incomplete until `restore_snapshots` has succeeded.
+        # A live migration removes the snapshots from the hypervisor's list. This file exists until
+        # `restore_snapshots` has put them back.
         if await in_thread(self._ports.files(self._uuid).snapshot_note.exists):
             return False
         observed = await self._ports.backend.snapshots(self._uuid)

@@ -1,6 +1,7 @@
 """Decides when a VM streams its image, and switches its root disk once the image has arrived.
 
-A streaming VM runs while its node is still fetching the image. The callers hold the VM's lock.
+A streaming VM runs while its node is still fetching the image, and reads that image from an NBD
+export. The callers hold the VM's lock.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ async def uses_streaming(
 
     Only a new root disk begins to stream. The later switch to the local image copies the overlay,
     which is slow for a large disk and would drop its snapshots and dirty bitmaps. A disk in a
-    storage pool waits for its image, because the switch needs the disk in the VM's directory.
+    storage pool never streams, because the switch needs the disk in the VM's directory.
     """
     if record.location.pool or (observed is not None and not observed.streaming):
         return False

@@ -4,8 +4,8 @@ A shared pool is a storage pool that several hosts have mounted, for example ove
 
 libvirt keeps the UEFI variables, the TPM state and the metadata of snapshots on the VM's host. The
 VM's node copies these files to the root disk's directory after each change. The file names of the
-copies contain the epoch of the run permit, so a node that has lost the VM cannot overwrite newer
-copies.
+copies contain the epoch of the run permit, so after a failover the VM's previous node cannot
+overwrite the new node's copies.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """

@@ -319,8 +319,8 @@ class VmWorker:
 
     async def _execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
         backend = self._ports.backend
-        # Check the ownership of the disks again, because fetching the image may have taken a long
-        # time.
+        # Confirm right before the step that the pools are usable and that shared disks still belong
+        # to this node, because fetching the image may have taken a long time.
         if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require_own(disks_of(self._ports.state(), record))
         if step in STEPS_NEEDING_PERMIT:
@@ -417,9 +417,9 @@ class VmWorker:
         async with self._desired_domain(record) as domain:
             # Set `must_exist` if the VM has a replica, although `check_root_disk_exists` has
             # already passed. `virsh undefine --remove-all-storage` can remove the disk just after
-            # that check, and a new, empty disk would then be replicated over the good replica. Also
-            # set `must_exist` if the disk has moved to another pool, or is shared and has passed to
-            # another host.
+            # that check, and a new, empty disk would then be replicated over the good replica. The
+            # disk must also exist already if it has moved between pools, or if it is in a shared
+            # pool and the VM has changed nodes.
             has_moved = record.location.turn or (record.location.is_shared and record.permit_epoch)
             overlay = replace(domain.overlay, must_exist=record.has_copy or bool(has_moved))
             backend = self._ports.backend
@@ -449,15 +449,15 @@ class VmWorker:
         try:
             await self._ports.backend.start(self._uuid)
         except BlixardError:
-            if self._is_streamed:  # Retry later if QEMU failed because a block has not arrived.
+            if self._is_streamed:  # Retry later if QEMU failed because image data is missing.
                 await self._ports.streams.ensure(record).check(0.0)
             raise
         after = await self._ports.backend.observe(self._uuid)
         if after is None:
             return
         if after.state is DomainState.FAILED and record.restarts_after_crash:
-            # The guest has started and crashed already. Report the start, so that the next report
-            # counts as a crash and not as a failed start.
+            # The guest has started and crashed already. Report it as running first, so that the
+            # next report (FAILED) counts as a crash and not as a failed start.
             after = replace(after, state=DomainState.RUNNING, reason="")
         if observed is None or is_off(observed):
             await self._report(record, boot_report(record, after, offset))
