@@ -2,8 +2,8 @@
 
 Block N has its checksum at byte ``16 * N``: the first 16 bytes of the block's BLAKE3 hash. A block
 that is shorter than 64 KiB is padded with zeros before it is hashed. An entry of zeros means that
-the disk has no data of its own in that block. A hole in the file reads as such entries. The file
-therefore grows with the disk's data and not with its virtual size.
+the block reads from the base image, or as zeros where there is no image. A hole in the file reads
+as such entries. The file therefore grows with the disk's data and not with its virtual size.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ class ChecksumFile:
 
     :param image_bytes: the virtual size of the disk's base image; 0 for a volume. Within the
         image's size, a block that was never written shows the image's data, so a zeroed block needs
-        an entry. Beyond that size, unwritten blocks and zeroed blocks both read as zeros.
+        an entry. Beyond that size, a zeroed block needs no entry, because unwritten blocks read as
+        zeros too.
     """
 
     def __init__(self, path: Path, image_bytes: int) -> None:

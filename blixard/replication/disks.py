@@ -78,7 +78,7 @@ class ReplicaDisks:
 
     @asynccontextmanager
     async def open_disks(self, point: ReplicaCheckpoint) -> AsyncIterator[OpenDisks]:
-        """Open the disks. Writes are durable when the block exits without an error."""
+        """Open the disks. Writes are durable once the context exits without an error."""
         async with AsyncExitStack() as stack:
             yield OpenDisks(self, point, stack)
 
@@ -86,7 +86,7 @@ class ReplicaDisks:
     async def open_checksums(
         self, point: ReplicaCheckpoint, key: str
     ) -> AsyncIterator[ChecksumFile]:
-        """Open a disk's checksums. They are durable when the block exits without an error."""
+        """Open a disk's checksums. They are durable once the context exits without an error."""
 
         def open_file() -> ChecksumFile:
             path = self.directory / checksum_file(point.disks[key].file)

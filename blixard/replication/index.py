@@ -115,10 +115,10 @@ class PartialCheckpoint(Value, frozen=True):
 class ReplicaIndex(Value, frozen=True):
     """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
 
-    When a failover claims the replica, `sealed` is set to the epoch of a run permit. Senders with
-    that epoch or an older epoch may no longer write. `handed` means that the failover has moved all
-    files into place as the VM's disks. `lent` lists the disk files that a migration may have
-    written; see `blixard.replication.lending`.
+    When a failover claims the replica, `sealed` is set to the epoch of the VM's new run permit.
+    Senders with that epoch or an older epoch may no longer write. `handed` means that the failover
+    has moved all files into place as the VM's disks. `lent` lists the disk files that a migration
+    may have written; see `blixard.replication.lending`.
     """
 
     whole: ReplicaCheckpoint | None = None

@@ -36,7 +36,7 @@ from blixard.replication.verifying import verify_all
 async def lend(
     replica: Replica, backend: ChangesBackend, point: ReplicaCheckpoint, writable: Collection[str]
 ) -> None:
-    """Check a loaded replica, and let a migration write to its disks.
+    """Check a replica after `Replica.load`, and let a migration write to its disks.
 
     :param point: the replica's newest completely received checkpoint.
     :param writable: the keys of the disks that the migration will write.
@@ -46,9 +46,9 @@ async def lend(
         await replica.merge(math.inf)
     else:
         await replica.check_structure(math.inf)
-    # Reading all data would take as long as a local copy. The data is therefore verified only if
-    # the files have changed unexpectedly, or a scrub (a full verification) is pending for another
-    # reason.
+    # Verifying all data would delay the migration as much as copying the disks locally. The data is
+    # therefore verified only if the files have changed unexpectedly, or a scrub (a full
+    # verification) is pending for another reason.
     if not replica.health.verified_at:
         await verify_all(replica, point)
     files = tuple(point.disks[key].file for key in sorted(writable))

@@ -1,8 +1,8 @@
 """Defines the replication protocol between a VM's node and a replica node.
 
 Each connection carries one checkpoint. The replica node starts with `Has`. The sender sends a
-`Plan`, the pieces, and `End`. The replica node replies `Stored`, or `Failed` at any time. A sender
-that has to yield the disks to another job just closes the connection.
+`Plan`, the pieces, and `End`. The replica node replies `Stored`, or `Failed` at any time. If
+another job, such as a backup, needs the VM's disks, the sender just closes the connection.
 
 A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
 is the unit of transfer: some extents of one disk, with their data and a digest. The boot state is a
@@ -44,8 +44,8 @@ class Has(_Message, frozen=True):
     """The replica node's state, which it sends first.
 
     `whole` is the newest checkpoint that the node has received completely, and `size_bytes` is the
-    replica's disk usage. `newest` is the checkpoint to continue from, and `owed` has the extents
-    that `newest` still lacks.
+    replica's disk usage. `newest` is the checkpoint to continue from: a partly received one if
+    there is any, or else `whole`. `owed` has the extents that `newest` still lacks.
     """
 
     whole: ReplicaCheckpoint | None

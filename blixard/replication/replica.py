@@ -47,11 +47,11 @@ MERGE_DELTAS = 4
 MERGE_BYTES = 256 << 20
 """The total size at which deltas are merged.
 
-Deltas are also merged when their number reaches MERGE_DELTAS. Both limits bound the work of a
-failover.
+Deltas are also merged when their number reaches MERGE_DELTAS. Both limits keep a failover short,
+because it must merge the remaining deltas.
 """
 RESERVE_BYTES = 256 << 20
-"""Disk space reserved for the replica node's own guests; at most 2% of the file system."""
+"""Disk space kept free for the node's own guests. Capped at 2% of the file system."""
 
 
 class CheckpointWriter:
@@ -205,7 +205,7 @@ class Replica:
     async def receive_checkpoint(
         self, point: ReplicaCheckpoint, plan: Mapping[str, list[Extent]], boot: bytes
     ) -> AsyncIterator[CheckpointWriter]:
-        """Receive a checkpoint, and commit the received data if the block exits without an error.
+        """Receive a checkpoint, and commit the data if the context exits without an error.
 
         If all of `plan` arrived, the checkpoint becomes the complete replica. Otherwise the missing
         extents are recorded for the next transfer.

@@ -71,8 +71,8 @@ async def send(
 
     Returns the problem with freezing the guest's file systems, or '' if there was none.
 
-    :param on_replica_state: called with the node's complete checkpoint and size, before and after
-        sending.
+    :param on_replica_state: called before and after sending, with the replica's newest complete
+        checkpoint (None if it has no usable one) and the replica's size in bytes.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """

@@ -61,7 +61,8 @@ class ReplicaStore:
     """The replicas on this node. All methods raise only BlixardError.
 
     A replica that fails verification is marked as damaged, and `on_damage` is called. The replica's
-    files stay until an intact source replaces them: they may be the last copy of the VM's data.
+    files may be the last copy of the VM's data, so they stay until the VM's node sends intact
+    disks.
 
     :param image_path: returns the path of a root disk's base image, given the image's SHA-256.
     """
@@ -169,7 +170,7 @@ class ReplicaStore:
     async def create_from_disks(
         self, uuid: str, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
     ) -> int:
-        """Store disk files that are no longer written as the VM's replica. Return its size."""
+        """Make a replica from disk files that the VM no longer writes to. Return its size."""
         async with self.open_replica(uuid) as replica:
             await self.discard(replica)
             await lending.create_from_disks(replica, point, files, boot_state)

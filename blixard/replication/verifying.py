@@ -48,7 +48,7 @@ async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: i
     :param point: the replica's newest completely received checkpoint.
     :raises ReplicaDamagedError: if the replica is damaged.
     """
-    # The checksums describe the disk files, so the deltas are verified and merged first.
+    # The block checksums do not cover the deltas. Merge the deltas first, which also verifies them.
     if replica.health.position is None:
         await replica.merge(math.inf)
     elif replica.index.deltas:
