@@ -59,9 +59,9 @@ def _check_node(state: ClusterState, desired: DesiredVm) -> None:
 
     :raises BlixardError: if the node is unusable.
 
-    Below the feature level PLACEMENT_LEVEL, the request is refused if the VM is on another node. At
-    that level or above, the requested node becomes the VM's home, and the VM stays where it is
-    until it is migrated.
+    If the VM exists on another node, the requested node becomes the VM's home, and the VM stays
+    where it is until it is migrated. Such a request is refused while some node runs a version
+    without home nodes (below PLACEMENT_LEVEL).
     """
     requested = desired.on_node or desired.home
     if requested in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:

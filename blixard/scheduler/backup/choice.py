@@ -41,8 +41,8 @@ def choose_for_copy(
 ) -> VmBackup | None:
     """Return the backup for a restore that overwrites nothing.
 
-    Backups of `source` and of this cluster are preferred. Other backups are accepted too, so that a
-    VM can be restored on a new cluster.
+    Backups of `source` (the VM that has the name now) are preferred, then those of this cluster.
+    Other backups are accepted too, so that a VM can be restored on a new cluster.
     """
     uuid = "" if source is None else source.uuid
     return max(

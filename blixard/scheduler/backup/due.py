@@ -28,7 +28,10 @@ ZoneLookup = Callable[[str], tzinfo]
 RETRY_SECONDS = (5, 30, 120, 600, 1800, 3600)
 """Delay before the retry after the first failure, the second failure, and so on."""
 OVERDUE_AFTER_MS = 6 * 3600 * 1000
-"""A backup is overdue this long after its due time, or at the next scheduled time if sooner."""
+"""How long after its due time a missing backup becomes overdue.
+
+The backup is also overdue as soon as the next scheduled time arrives.
+"""
 
 
 class DueBackup(NamedTuple):

@@ -25,8 +25,8 @@ def omit_missing_groups(
     Group names are unique in the cluster. If another tenant has taken a name, the group cannot be
     created again, so a restore must be possible without the group.
 
-    :raises BlixardError: NOT_FOUND if a group is missing and the VM `starts`, because the guest
-        could run unfiltered before the caller has read the warning.
+    :raises BlixardError: NOT_FOUND if a group is missing and `starts` is set. The guest would start
+        at once, and could run unfiltered before the caller has read the warning.
     """
     owned = {name for name, group in state.security_groups.items() if group.tenant == tenant}
     missing = [name for name in spec.security_groups if name not in owned]

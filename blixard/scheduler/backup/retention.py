@@ -1,8 +1,8 @@
 """Decides which of a VM's backups a schedule keeps. Pure.
 
-Only days, weeks and months that have a backup are counted; periods are never counted back from
-today. Old backups are therefore kept even if no backup was taken for a long time, or if a clock
-runs ahead.
+A rule such as "keep 7 daily backups" covers the 7 latest days that have a backup, and not the 7
+days before today. The same holds for weeks and months. Old backups are therefore kept even if no
+backup was taken for a long time, or if a clock runs ahead.
 """
 
 from __future__ import annotations

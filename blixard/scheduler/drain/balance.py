@@ -82,7 +82,7 @@ def select_rebalance_steps(
     """Return the migrations of a rebalance, in order.
 
     Migrations that fix placement violations come first. The rest go from the fullest nodes to
-    emptier nodes. A VM is not migrated if it has a home node or is off.
+    emptier nodes. A VM is not migrated if it is pinned to a home node or is off.
 
     :param max_migrations: maximum number of migrations; 0 for no limit other than `MIGRATIONS_MAX`.
     :param excluded_nodes: for each VM UUID, the nodes that policies do not allow the caller to use.

@@ -38,7 +38,7 @@ from blixard.state.placement.cordons import is_on
 from blixard.state.pools.disks import copied_share
 
 CONCURRENCY_MAX = 1000
-"""Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
+"""Upper limit for a plan's concurrent migrations. Each node also applies its own limit."""
 ITEMS_SHOWN = 10
 """Maximum number of items that a message lists by name. Further items are only counted."""
 

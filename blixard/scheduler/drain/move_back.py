@@ -32,7 +32,8 @@ from blixard.state.placement.cordons import cordon_message, lift_cordon
 def vms_to_return(state: ClusterState, node: str, selection: Returning) -> list[VmRecord]:
     """Return the VMs to migrate back. The VMs whose home is `node` come first.
 
-    Each record shows the VM as it will be once its pending changes are done.
+    With `Returning.ALL`, VMs without a home also return if the node's last drain moved them. Each
+    record shows the VM as it will be once its pending changes are done.
     """
     by_uuid = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
     if selection is Returning.ALL:
@@ -63,7 +64,7 @@ def plan_return(
     A VM that cannot return stays on its current node. That causes a warning, not an error.
 
     :param uncordon: whether to uncordon the node as well.
-    :raises BlixardError: if the node is cordoned or unreachable.
+    :raises BlixardError: if the node is unreachable, or is cordoned and `uncordon` is false.
     """
     check_node(state, node)
     uncordons = uncordon and node in state.cordons

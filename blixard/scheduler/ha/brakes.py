@@ -1,4 +1,4 @@
-"""The conditions under which the leader starts no failover, although a lease has ended. Pure.
+"""The conditions under which the leader starts no failover after a node's lease expires. Pure.
 
 Such a condition is called a *brake*.
 """

@@ -65,9 +65,9 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
 def _loses_pool_cover(
     state: ClusterState, vm: VmRecord, node: str, out_of_service: Collection[str]
 ) -> bool:
-    """Return whether a VM on a shared pool would have fewer than two hosts without `node`.
+    """Return whether a VM on a shared pool would have fewer than two usable nodes without `node`.
 
-    The VM needs one host to run on, and another host to fail over to.
+    The VM needs one node to run on, and another node to fail over to.
     """
     if not vm.location.is_shared:
         return False

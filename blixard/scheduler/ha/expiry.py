@@ -21,9 +21,9 @@ from blixard.state.cluster import ClusterState
 class BmcQuery(Value, frozen=True):
     """A silent node whose BMC, if it has one, should be asked for the power state.
 
-    The answer "off" justifies ``ExpireLease(node, renewal, FencedBy.BMC)``. With `may_power_off`,
-    the node has been silent for longer than its lease lasts, and cannot fence itself. The leader
-    may then ban the node's renewals and cut the power.
+    The answer "off" justifies ``ExpireLease(node, renewal, FencedBy.BMC)``. `may_power_off` means
+    that the node has been silent for longer than its lease lasts, and cannot fence itself. The
+    leader may then ban the node's renewals and cut the power.
     """
 
     node: str
@@ -79,8 +79,8 @@ def _overdue_leases(
 ) -> Iterator[tuple[LeaseRecord, int]]:
     """Yield each lease that may need a BMC query or an expiry, with its node's silence.
 
-    Nodes without armed VMs are skipped. The grace period after a host shutdown or a cluster outage
-    is subtracted from the silence.
+    Nodes without armed VMs are skipped. A node gets a grace period after a clean host shutdown, or
+    after the cluster had no leader for a long time. That period is subtracted from the silence.
     """
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:

@@ -33,7 +33,8 @@ NOT_ARMED = "the VM's node has not armed the VM"
 class Assignment(NamedTuple):
     """A VM's failover `target` if its node fails, or the `reason` why there is no target.
 
-    `finishes_migration` means that the target has the complete guest from a migration.
+    `finishes_migration` means that the VM was migrating, and that the migration's target has
+    already received the complete guest. The failover then finishes that migration.
     """
 
     vm: VmRecord
@@ -79,7 +80,7 @@ def assign(
 def assign_vm(
     state: ClusterState, vm: VmRecord, *, failed_at_ms: int, age_ms: int, timings: HaTimings
 ) -> Assignment:
-    """Choose the newest replica that is within `max_loss` and on a node that can run the VM.
+    """Choose the newest replica that lags by at most the VM's `max_loss`, on a suitable node.
 
     `assign` describes the parameters.
     """
@@ -151,8 +152,8 @@ def plan_failovers(
 def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:
     """Return the `autostart_order` of each VM that has just failed over from `node`.
 
-    A VM counts until its start delay has passed, and its start has finished or timed out. VMs with
-    a higher order wait until then.
+    A VM is included during its `autostart_delay_seconds`, and also until its start finishes or
+    times out. VMs with a higher order do not fail over meanwhile.
     """
     orders = []
     for old_disk in state.old_disks.values():

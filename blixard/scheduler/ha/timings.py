@@ -14,8 +14,8 @@ class HaTimings(Value, frozen=True):
 
     Only `margin_ms` matters for safety. The other waits avoid needless failovers.
 
-    :param margin_ms: added to a node's lease and watchdog timeout, for clocks that run at
-        different rates and for the time that a reset takes.
+    :param margin_ms: how long the leader waits beyond a node's lease and watchdog timeout. It
+        allows for clock drift and for the time that the watchdog takes to reset the host.
     :param ask_bmc_ms: how long after a node's last renewal the leader asks the node's BMC whether
         the host is off.
     :param new_leader_ms: the time for which a new leader expires no lease, so that the nodes can
@@ -25,8 +25,10 @@ class HaTimings(Value, frozen=True):
         links and hosts return at different times.
     :param shutdown_grace_ms: the additional time before the lease of a host expires, if the host
         has shut down cleanly.
-    :param start_timeout_ms: how long a VM that does not start holds back the VMs after it.
-    :param failovers_max: how often a VM fails over automatically within `failover_window_ms`.
+    :param start_timeout_ms: how long a VM that does not start delays the failover of the VMs that
+        come later in the start order.
+    :param failovers_max: the maximum number of a VM's automatic failovers within
+        `failover_window_ms`.
     """
 
     margin_ms: int = 5_000

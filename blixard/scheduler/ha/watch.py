@@ -2,7 +2,8 @@
 
 Every node keeps these measurements on its own monotonic clock. A node sees a renewal only after the
 renewal was sent, so the measured silence never exceeds the real silence, on any node. A new leader
-can therefore continue with its own measurements. That matters when the failed host was the leader.
+can therefore use the measurements that it made as a follower. That saves time when the failed host
+was the previous leader.
 
 An outage is a long period in which this node knew no leader.
 """

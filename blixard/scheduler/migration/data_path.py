@@ -1,8 +1,8 @@
 """Determines from the cluster state which data paths a migration may use. Pure.
 
-The data path is native TLS (directly between the two QEMU processes) or the tunnel between the two
-nodes. If nothing here rules out native TLS, the source node tests whether it can connect to the
-target that way.
+The data path is native TLS (directly between the two QEMU processes) or a tunnel through the
+daemons of the two nodes. If nothing here rules out native TLS, the source node tests whether it can
+connect to the target that way.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from blixard.state.cluster import ClusterState
 NATIVE_ATTEMPTS_MAX = 2
 """After this many failed attempts, a migration that was using native TLS tries the tunnel."""
 _CHANNELS_SINCE_VERSION = 9
-"""The first QEMU version with which a migration uses parallel connections (multifd).
+"""The first QEMU version with which Blixard uses parallel connections (multifd).
 
 An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early.
 """
@@ -45,7 +45,8 @@ def tunnel_reason(state: ClusterState, migration: OperationRecord) -> str:
 def limit_channels(channels: int, mib_per_second: int) -> int:
     """Return how many of the connections a migration with this bandwidth limit may use.
 
-    Each parallel connection lets QEMU exceed its limit by about 5 MiB/s.
+    Each parallel connection lets QEMU exceed the limit by about 5 MiB/s, so a migration uses only
+    as many connections as it needs to reach the limit.
 
     :param mib_per_second: 0 for no limit.
     """

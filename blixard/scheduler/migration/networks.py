@@ -93,8 +93,9 @@ def _ignored_vxlan_nodes(state: ClusterState, source: str, *, is_failover: bool)
     """Return the nodes whose VMs need not be reachable over VXLAN from a VM's next node.
 
     A VM may normally move only to a node that can reach the other VMs on its VXLAN networks. But
-    VMs leave a failed or drained node one at a time. If the VMs that are still on that node
-    counted, they could block the first VM from leaving, or from migrating again later.
+    VMs leave a failed or drained node one at a time. The VMs that remain there are ignored, because
+    they could otherwise prevent the first VM from leaving, and prevent a VM that has left from
+    migrating again.
     """
     if not state.networks:
         return set()

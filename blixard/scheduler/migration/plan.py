@@ -70,8 +70,8 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     vm = state.vm(request.vm)
     if vm is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm}", field="vm_name")
-    # Check the feature level first, because nodes with older versions do not report the facts that
-    # the later checks need.
+    # Check first that all nodes support migration, because older versions do not report the facts
+    # that the later checks need.
     if reason := level_blocker(state, c.MOVING_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     way = _migration_mode(vm, request)

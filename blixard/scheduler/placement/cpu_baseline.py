@@ -57,7 +57,8 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
 
     The hosts must have the same CPU vendor. Returns None if the hosts' libvirt versions have no CPU
     model in common. The result is based on the host CPU model that needs the fewest features added
-    or removed. A guest then detects the closest model and selects the right workarounds.
+    or removed. The guest's kernel then sees a model close to the real CPU, and selects the right
+    workarounds for CPU bugs.
     """
     common = frozenset(hosts[0].features).intersection(*(host.features for host in hosts))
     common -= EXCLUDED_FEATURES
@@ -81,8 +82,8 @@ def _guest_cpu_for(hosts: Sequence[HostCpu], features: frozenset[str]) -> GuestC
     """Return a guest CPU that has exactly `features`, based on the CPU model of `hosts`.
 
     The result lists the features to add to the model and to remove from it. The model's own
-    features are inferred from how each host differs from the model. Two libvirt versions may
-    disagree on whether the model has a feature. Such a feature is listed explicitly.
+    features are inferred from how each host differs from the model. If the hosts' libvirt versions
+    disagree on whether the model has a feature, that feature is always added or removed explicitly.
     """
     first, *others = (
         frozenset(host.features) - frozenset(host.added) | frozenset(host.missing) for host in hosts

@@ -28,7 +28,7 @@ FORBIDDEN_BY_POLICY = "a policy forbids the VM on this node"
 REFUSALS_SHOWN = 10
 """Maximum number of rejected nodes that an error message explains. A dry run lists more."""
 NODES_EXPLAINED_MAX = 100
-"""Maximum number of nodes to explain. Limited because the evaluation blocks other requests."""
+"""Maximum number of nodes that are evaluated for `explain`, which blocks other requests."""
 
 
 class Objection(NamedTuple):

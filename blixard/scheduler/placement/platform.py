@@ -66,7 +66,8 @@ def no_platform_reason(state: ClusterState) -> str:
 def unreported_nodes(nodes: Iterable[NodeRecord]) -> list[str]:
     """Return the nodes that have not reported their machine types and CPU yet.
 
-    The reports arrive shortly after the last daemon has been upgraded.
+    In an upgrade from a version without platforms, the nodes report shortly after the last daemon
+    has been upgraded.
     """
     return [node.name for node in nodes if not node.offer]
 
@@ -191,8 +192,9 @@ def live_migration_blocker(
 ) -> str:
     """Return why a VM cannot be live-migrated between two nodes; '' if it can.
 
-    The message starts with the field: ``machine``, ``cpu`` or ``accelerator``. The QEMU version is
-    irrelevant, because a versioned machine type is identical in every QEMU that has it.
+    The message starts with the incompatible property: ``machine``, ``cpu`` or ``accelerator``. The
+    QEMU version is irrelevant, because a versioned machine type is identical in every QEMU that has
+    it.
     """
     if unreported := unreported_nodes((source, target)):
         return f"cpu: node {unreported[0]} has not reported its machine types and CPU features yet"
@@ -212,7 +214,7 @@ def _machine_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -
     """Check the machine types that the guest runs with now and would start with next.
 
     A VM without a platform has the machine type that was the newest on its node when the VM was
-    defined. The target must therefore support all machine types of the source.
+    defined. That could be any of the source's machine types, so the target must support them all.
     """
     running = {record.report.machine} if record.report.machine else set()
     needed = running if running and record.platform else running | set(source.machines)

@@ -171,8 +171,8 @@ def _last_resort_nodes(
 ) -> Iterator[int]:
     """Yield the indexes of nodes that are full, or whose replica the migration would discard.
 
-    Both kinds of node get the same cost. If only replica nodes had that cost, a forced migration
-    would overload a full node just to keep a replica.
+    Both kinds of node get `_REPLICA_DROP_COST`. If full nodes did not, a forced migration would
+    prefer overloading a full node to discarding a replica.
 
     :param percents: each node's memory use with this VM, if all its VMs were on.
     """
@@ -235,7 +235,8 @@ def soft_affinity_counts(
     """Return each node's score under the VM's soft affinity rules. Lower is better.
 
     A node gains one point for each of the VM's `prefer_apart` groups that has another VM on the
-    node. The node loses one point for each such `prefer_together` group.
+    node. It loses one point for each of the VM's `prefer_together` groups that has another VM on
+    the node.
     """
     counts: Counter[str] = Counter()
     for constraint in affinity.group_constraints(state, vm, "prefer_apart"):

@@ -1,6 +1,6 @@
 """Checks that migration and replication have the direct TCP path that they need. Pure.
 
-Nodes behind NAT may reach each other only over QUIC. Each node reports the members that it cannot
+Nodes behind NAT may reach each other only over QUIC. Each node reports the nodes that it cannot
 connect to over TCP. A path has a direction: the VM's node connects to the migration target or the
 replica node.
 """

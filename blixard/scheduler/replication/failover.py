@@ -61,9 +61,9 @@ def plan_failover(
 
     :param node: the node whose replica to use; '' for the newest. An older replica is used only if
         its node is named.
-    :param stays_off: whether the guest had shut itself down; None to derive this from `state`. A
-        caller that stops the guest for the failover must determine this value before stopping the
-        guest.
+    :param stays_off: whether the guest had shut itself down, and so is not started; None to derive
+        this from `state`. A caller that stops the guest for the failover must determine this value
+        before stopping the guest.
     :raises BlixardError: if the failover is impossible; the error names the field.
     """
     if reason := failover_blocker(state, vm, host_is_off=host_is_off):
@@ -171,7 +171,8 @@ def failover_objections(
 
     Disk space is not checked, because the replica is already stored on that node.
 
-    :param following: the UUIDs of VMs whose current node does not count for affinity.
+    :param following: the UUIDs of other VMs that are still on the failed node. Affinity to these
+        VMs does not keep this VM on that node.
     """
     target = state.nodes[new_vm.node]
     if vm.location.is_shared and not is_image_available(state, vm.image_sha256, vm.node):

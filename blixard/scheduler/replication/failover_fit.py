@@ -29,9 +29,9 @@ def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Return whether `node` lacks capacity for the VM if the VM's current host fails.
 
     The other VMs that would fail over from that host to `node` count too. If `node` already has
-    this VM's replica, only the VMs with a lower UUID count. On an overcommitted node, only the VMs
-    whose UUIDs sort last therefore get another replica node. If all VMs counted, all replicas would
-    move at once, and overcommit the next node.
+    this VM's replica, only those with a lower UUID count. The capacity thus goes to the VMs in UUID
+    order, and only the VMs that no longer fit get another replica node. Otherwise all replicas
+    would leave an overcommitted node at once, and overcommit the next node.
     """
     if node in node_load.loads_of_vm(vm, state.operations):
         return False

@@ -1,7 +1,8 @@
 """Chooses the nodes that store a VM's replicas. Pure.
 
 A new replica costs a full transfer of the disks. An existing replica therefore moves only for an
-important reason, such as an unsuitable node or a shared failure domain.
+important reason, such as an unsuitable node or a node in the same zone as the VM or another
+replica.
 """
 
 from __future__ import annotations
@@ -165,7 +166,7 @@ def _replica_node_blocker(
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
         return unreachable_reason(state, node)
     # Check the lease too, because a lease can expire before its node is marked unreachable. A VM
-    # that has just failed over would otherwise wait for a replica on the failed host.
+    # that has just failed over could otherwise choose the failed node for its new replica.
     lease = state.leases.get(node)
     if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
         return f"the lease of node {node} has expired"

@@ -72,8 +72,8 @@ def pick_free_address(
     run therefore shows the same address that the real request gets.
 
     :param used_addresses: addresses to exclude.
-    :param allow_used_elsewhere: accept an address that is free on the node even if it is used
-        elsewhere.
+    :param allow_used_elsewhere: take the first address that is free on the node, even if a VM on
+        another node uses it. By default, such an address is only a last resort.
     """
     if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
         return UNSET

@@ -63,8 +63,8 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         clone_of=source.uuid,
         cloning=cloning,
         platform=source.platform or vm.platform,
-        # The user-data is encrypted for the source VM only. The node that proposes the command
-        # encrypts it again for the clone.
+        # The encrypted user-data is bound to the source VM's UUID. The node that proposes the
+        # command encrypts it again for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
     return VmPlan(

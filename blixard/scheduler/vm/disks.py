@@ -309,10 +309,10 @@ def check_image_available(state: ClusterState, image: ImageRecord, node: str, fi
 
 
 def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str) -> None:
-    """Check that the VM's image name still has its original content.
+    """Check that the VM's image name still refers to the content that the VM was created from.
 
-    Before feature level 8, an image name could be reassigned to other content while VMs still used
-    the name.
+    In older Blixard versions (before feature level 8), an image name could be reassigned to other
+    content while VMs still used the name.
 
     :raises BlixardError: FAILED_PRECONDITION if `reference` names the VM's image, and that name now
         refers to other content.

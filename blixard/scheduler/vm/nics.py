@@ -29,9 +29,9 @@ def assign_macs(
 
     Requested interfaces are matched with the current interfaces by list position. An interface
     without a MAC keeps its current MAC, unless the request gives that MAC to another interface.
-    Repeating a request therefore changes nothing. Changing a network in the list moves the existing
-    interface to that network. A generated MAC is derived from the VM's name, so a dry run shows the
-    real MAC, and a VM that is deleted and recreated gets the same MAC.
+    Repeating a request therefore changes nothing. An interface also keeps its MAC if the request
+    changes its network. A generated MAC is derived from the VM's name, so a dry run shows the real
+    MAC, and a VM that is deleted and recreated gets the same MAC.
 
     :param current: the current interfaces; empty for a new VM.
     """

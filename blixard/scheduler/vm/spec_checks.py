@@ -60,7 +60,10 @@ def check_pool(state: ClusterState, spec: VmSpec, tenant: str) -> None:
 
 
 def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
-    """Check vCPUs and memory against their maximums; the error names the field that was given."""
+    """Check vCPUs and memory against their maximums.
+
+    The error names the maximum's field if the caller set it (`given`), and otherwise the value's.
+    """
     for name, limit_name in (("vcpus", "max_vcpus"), ("memory_mib", "max_memory_mib")):
         value, limit = getattr(spec, name), getattr(spec, limit_name)
         if not limit or value <= limit:

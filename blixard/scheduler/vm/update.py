@@ -42,7 +42,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     """The desired state of one VM, as requested by a caller.
 
     - `given`: the fields of `spec` that the caller set.
-    - `action`: RESUME or RESET, with `state` STARTED; refused for a VM that is off.
+    - `action`: RESUME or RESET. `state` is then STARTED, but a VM that is off is refused instead of
+      started.
     - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
     - `from_snapshot`: the snapshot of `clone_of` whose disks the clone gets.
     - `new_name`: the name to rename the VM to.
@@ -52,8 +53,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
       it.
     - `user_data`: the fingerprint of the spec's user-data.
     - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
-    - `excluded_nodes`: nodes that the scheduler must not choose; does not apply if the node is
-      fixed.
+    - `excluded_nodes`: nodes that the scheduler must not choose; ignored if `on_node` or `clone_of`
+      determines the node.
     - `platform`: the platform of an existing VM from its next start; None for no change.
     - `new_tenant`: the tenant to transfer an existing VM to; '' for no transfer.
     - `explain`: report for each node why it was or was not chosen for a new VM.
@@ -321,7 +322,7 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     """Return the VM's spec with the given fields replaced. Equivalent values stay unchanged."""
     if "image" in desired.given:
         check_image_unchanged(state, record, desired.spec.image)
-    # User-data is compared by fingerprint: the stored value is encrypted and stays unchanged.
+    # Skip the user-data, which is stored encrypted. `plan_update` compares it by fingerprint.
     values = {name: getattr(desired.spec, name) for name in desired.given - {"user_data"}}
     if "placement" in values:
         values["placement"] = desired.spec.placement.in_order()
