@@ -26,6 +26,7 @@ from blixard.schema.plain_keywords import with_keywords
 Json = dict[str, Any]
 
 # OpenAPI has no unsigned formats, and client generators treat an unknown format as 32 bits.
+# Unsigned fields therefore use int64.
 _INTEGERS: dict[int, Json] = {
     FieldDescriptor.TYPE_UINT32: {"format": "int64", "minimum": 0, "maximum": 2**32 - 1},
     FieldDescriptor.TYPE_UINT64: {"format": "int64", "minimum": 0},

@@ -69,10 +69,12 @@ class Method:
     """A row of the method table.
 
     - `permission`: a permission from `blixard.security.policy`.
-    - `waits`: the call can last as long as the caller wants, and ends when the node stops.
+    - `waits`: the call can last as long as the caller wants, so a node that shuts down ends the
+      call.
     - `needs_quorum`: false for a method that needs only the local node and its own view of the
       cluster.
-    - `group`: selects the preferred transport when a node forwards the call.
+    - `group`: the category of traffic, which selects the preferred transport (gRPC or QUIC) when a
+      node forwards the call.
     - `equivalents`: set for a declarative method such as ApplyVm. It lists the keys of the
       imperative methods that make the same changes, such as CreateVm. A caller who is allowed to
       make a change with those methods is also allowed to make it with the declarative method.

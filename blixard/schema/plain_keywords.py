@@ -18,7 +18,7 @@ _SPECIAL = re.compile(r"[\\^$.*+?()\[\]{}|]")
 
 
 def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
-    """Return a field's schema narrowed by a rule.
+    """Return a field's schema with the `keywords` of its validation rule added.
 
     The result may be less strict than the rule, but never rejects a value that the rule accepts.
     """
