@@ -1,4 +1,4 @@
-"""Validates and evaluates Cedar policies: the default set together with the operator's policies.
+"""Validates and evaluates Cedar policies: the built-in `DEFAULT_SET` and the operator's own.
 
 cedarpy is imported on first use, because the import is slow and most clusters have no policies.
 
@@ -224,8 +224,8 @@ class PolicySet:
     ) -> str | None:
         """Return None if the call is allowed, or else the reason for the denial.
 
-        The reason is the name of the operator's policy that forbids the call, or '' if no policy
-        permits the call.
+        The reason is the name of the operator's policy that forbids the call, or '' if only the
+        built-in role and tenant rules deny it.
 
         :param action: a method's key (``Service/Method``). For an action that is not an API method,
             the name of a permission.

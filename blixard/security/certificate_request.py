@@ -1,10 +1,10 @@
 """Creates and parses certificate signing requests (PKCS #10) for the cluster CA.
 
-A request proves that its sender has the key. The request contains the node's name and the host
-names and addresses at which clients reach the node. The cluster, not the sender, assigns the
-identity in the certificate. The node's peer ID (its Ed25519 public key) needs a separate proof of
-possession. That proof is stored in an attribute of the request. Versions before 0.4.0 ignore the
-attribute.
+A request proves that its sender has the private key for the certificate. The request contains the
+node's name and the host names and addresses at which clients reach the node. The cluster, not the
+sender, assigns the identity in the certificate. The certificate also carries the node's peer ID,
+the public half of a second key (Ed25519), which needs its own proof of possession. That proof is
+stored in an attribute of the request. Versions before 0.4.0 ignore the attribute.
 """
 
 from __future__ import annotations

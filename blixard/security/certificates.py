@@ -177,7 +177,7 @@ def new_caller_certificate(
 def new_relay_certificate(
     key: PublicKey, ca: x509.Certificate, ca_key: PrivateKey, *, names: Sequence[x509.GeneralName]
 ) -> x509.Certificate:
-    """Create a relay's TLS server certificate. It is valid as long as the relay's private CA."""
+    """Create a NAT relay's TLS server certificate, which expires with the relay's private CA."""
     use = ExtendedKeyUsageOID.SERVER_AUTH
     return new_private_leaf(key, ca, ca_key, subject="Blixard relay", names=names, use=use)
 

@@ -1,9 +1,9 @@
 """Issues and verifies console tickets, which browsers use instead of a token. Does no I/O.
 
 A browser cannot set headers on a WebSocket. The browser therefore presents a ticket in place of its
-API token. A ticket is valid for 30 seconds, for one method and, in the case of a console, for one
-VM. Tickets are signed with a key that all nodes share, so a ticket is valid on any node that a
-proxy selects.
+API token. A ticket is valid for 30 seconds, for one API method and, if that method opens a console,
+for one VM. Tickets are signed with a key that all nodes share, so a ticket is valid on any node
+that a proxy selects.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ The ID and secret are as in API tokens (`blixard.security.tokens`). The pin is t
 the SHA-256 of the cluster's CA certificate. A joining host sends the secret only to a server whose
 certificate comes from that CA, so a man in the middle learns nothing.
 
-A member may use a relay, a server that forwards traffic to nodes behind NAT. The token then has a
-fifth part: that member's peer ID (public key) and relay URLs, in base64url. A host that cannot
-connect to any member joins through that relay.
+A cluster member may use a relay, a server that forwards traffic to members behind NAT. The token
+then has a fifth part: that member's peer ID (public key) and relay URLs, in base64url. A host that
+cannot connect to any member joins through that relay.
 
 The number of join attempts is not limited, because the secret has 256 random bits and cannot be
 guessed.

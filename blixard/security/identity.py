@@ -78,7 +78,7 @@ def _from_record(
 
 
 def link_of(presented: PresentedToken, record: TokenRecord | None) -> TokenRecord:
-    """Return the record of a sign-in link if the presented code matches the record.
+    """Return the record of a browser's one-time sign-in link, if the link's code matches.
 
     This function does not check whether the link has already been used.
 
@@ -131,8 +131,9 @@ def from_enrolment(
 ) -> Principal:
     """Authenticate a joining host by enrolment token.
 
-    This function does not check whether the token is still usable. The state machine does that,
-    because only the state machine can recognize a retry of the request that consumed the token.
+    This function does not check whether the token is still usable. A retry of the request that
+    consumed the token must still succeed. Only the state machine can recognize such a retry, so it
+    makes that check.
 
     :param record: the record with the token's ID, or None if there is none.
     :raises BlixardError: UNAUTHENTICATED if the token does not belong to this cluster.

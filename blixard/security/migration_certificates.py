@@ -1,9 +1,9 @@
 """Issues the certificates for one attempt at a live migration over QEMU's native TLS.
 
 QEMU accepts every client certificate that the configured CA has signed, and libvirt cannot make
-QEMU require a particular client name. Each attempt therefore gets a CA of its own, which signs two
-certificates. The CA's key is then discarded. No other part of the cluster accepts these
-certificates.
+QEMU require a particular client name. Each attempt therefore gets a CA of its own, which signs one
+certificate for the source and one for the target. The CA's key is then discarded. No other part of
+the cluster accepts these certificates.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 
 The CA binds this peer ID to the node's certificate as an additional host name, so that TLS can
 verify a connection to a peer ID. A node that requests a certificate must prove possession of its
-Ed25519 key. To do so, the node uses that key to sign the certificate's public key. An attacker
-therefore cannot reuse the proof in a request for another public key.
+Ed25519 key. To do so, the node uses that key to sign the certificate's public key. The proof is
+thus tied to that request, and an attacker cannot reuse it to get the peer ID into a certificate for
+another key.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ def ensure_peer_key(directory: Path) -> PeerKey:
 
 
 def host_peer_key(data_dir: Path) -> PeerKey:
-    """Return the node's peer key. If the node has never started, create the key early. Blocking.
+    """Return the node's peer key. Create it even if the node has never started. Blocking.
 
     The peer ID is then known before the host joins a cluster, so an operator can add the ID to a
     relay server's list of allowed peers.

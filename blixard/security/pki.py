@@ -2,8 +2,9 @@
 
 The directory holds the CA (see `blixard.security.authority`) and ``node.pem``. That file contains
 the node's key, its certificate and the CA certificate, so that a renewal replaces them all
-atomically. Listeners present the CA certificate too, because a joining host knows only the hash of
-that certificate. Renewal does not change the peer key (see `blixard.security.peer_id`).
+atomically. The node sends the CA certificate in each TLS handshake, because a joining host knows
+only the hash of that certificate. Renewal does not change the peer key (see
+`blixard.security.peer_id`).
 
 A node that has the CA key renews its own certificate. Any other node requests a certificate from a
 node with the key, and stores the result with `install_certificate`.
@@ -50,7 +51,8 @@ class _NodeFile(msgspec.Struct, frozen=True):
 class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
     """A node's TLS credentials, in PEM as gRPC needs them. ``repr`` omits the key.
 
-    Between nodes, both sides present `chain_pem` with `key_pem` and trust only `ca_cert_pem`.
+    In a connection between two nodes, the client and the server each present `chain_pem` with
+    `key_pem` and trust only `ca_cert_pem`.
 
     - ``ca_fingerprint``: SHA-256 (hex) of the CA's DER, for people to compare and clients to pin.
     - ``not_after``: expiry of the node certificate, in UTC.

@@ -92,9 +92,8 @@ DELEGABLE = frozenset({_P.TOKEN_READ, _P.TOKEN_WRITE, _P.AUDIT_READ})
 """The additional permissions of a delegated token.
 
 A delegated token is limited to certain tenants, and administers those tenants. The token's role
-must also grant the permission.
-
-The services behind these permissions show and change only those tenants' objects.
+must also grant these permissions. The services that require them show and change only those
+tenants' objects.
 """
 
 

@@ -1,10 +1,10 @@
 """Encrypts values that the cluster state must not hold in plaintext, such as user-data.
 
-This is envelope encryption: each text has a random data key, which is wrapped by a cluster key. A
-node can therefore be given access to one text by receiving only that text's data key. Both layers
-use AES-256-GCM (NIST SP 800-38D). The associated data names the secret's owner, such as a VM, so a
-ciphertext that is copied to another VM fails to decrypt. The cluster keys are derived from one file
-by HKDF (RFC 5869).
+This is envelope encryption: each text has a random data key, which is wrapped by a cluster key.
+Handing out one data key therefore gives access to only one text. Both layers use AES-256-GCM (NIST
+SP 800-38D). The associated data names the secret's owner, such as a VM, so a ciphertext that is
+copied to another VM fails to decrypt. HKDF (RFC 5869) derives the cluster key and the HMAC keys
+from the root key in `KEY_FILE`.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ The ID (48 random bits in hexadecimal) identifies the record. The secret (256 ra
 possession. A record stores only the secret's SHA-256. A slow or salted hash would add nothing: such
 hashes protect guessable passwords, and 256 random bits cannot be guessed.
 
-The code of a sign-in link has the same parts, with the prefix ``blxs_``.
+The code in a browser's one-time sign-in link has the same parts, with the prefix ``blxs_``.
 """
 
 from __future__ import annotations

@@ -20,8 +20,8 @@ def read_backwards(
 
     :param select: returns false for each line to skip. Skipping a line is much faster than
         decoding.
-    :raises BrokenChain: if a record does not match its own hash, or the hash in the next record.
-        Skipped lines are not verified.
+    :raises BrokenChain: if a record does not match its own hash, or if the record written after it
+        has another hash as `previous`. Skipped lines are not verified.
     """
     expected_hash = None
     for path in reversed(chain_paths(directory, name)):

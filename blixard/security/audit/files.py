@@ -138,8 +138,8 @@ class ChainFiles:
 def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[AuditEvent]:
     """Yield and verify the records of a chain. An incomplete last line is ignored.
 
-    :param archives: directories with older files of the chain, which must reach back to the chain's
-        first record.
+    :param archives: directories with older files of the chain, including the file with the chain's
+        very first record.
     :raises BrokenChain: if verification fails. A missing file also fails verification. The
         exception is an old file that was removed because of the size limit, as recorded in
         ``NAME.start``.

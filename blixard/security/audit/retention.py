@@ -1,7 +1,8 @@
 """Removes the oldest files of a hash-chained audit log and maintains ``NAME.start``. Blocking.
 
 The start file holds the sequence number and hash of the last removed record. Verification of the
-remaining records starts from that hash. Verification of archived records must end at that hash.
+remaining records starts from that hash. If the removed files were archived elsewhere, their last
+record must have that hash.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Buffers audit records and writes them to a node's two hash chains: changes and denied calls.
 
 Committed changes are written lazily, because the consensus log already holds them. After a crash,
-the entries missing from the chain are applied again and recorded then. An entry has to reach the
-chain before a snapshot removes it from the consensus log, which `AuditTrail.flush_through` ensures.
-Denied calls are not in the consensus log. They are buffered until the next flush, and identical
-denials are merged into one record.
+the node replays that log, and records the entries that are missing from the chain. An entry has to
+reach the chain before a snapshot removes it from the consensus log, which
+`AuditTrail.flush_through` ensures. Denied calls are not in the consensus log. They are buffered
+until the next flush, and identical denials are merged into one record.
 """
 
 from __future__ import annotations
