@@ -57,14 +57,15 @@ class CallAuthorizer:
         if needs_backup_lookup(call, state) and self._authorizer.can_defer(
             state, principal, call.method.key
         ):
-            return  # the handler resolves the backups and then authorizes again
+            return  # the handler looks up the call's backups in the store, then authorizes
         needs_resources = principal.tenants or (
             state.policies and principal.kind not in POLICY_EXEMPT_KINDS
         )
         resources = call_resources(call, state) if needs_resources else _CLUSTER
         if principal.tenants and leaves_shared_image_unchanged(call.request, state):
-            # The call leaves a shared image unchanged. Require the method's permission in the
-            # caller's own tenant, and only read permission on the shared image.
+            # The call names an image that all tenants share, but would not change it. Require the
+            # method's permission in the caller's own tenant, and only read permission on the shared
+            # image.
             in_own_tenant = tuple(
                 replace(resource, tenant=principal.tenants[0]) for resource in resources
             )

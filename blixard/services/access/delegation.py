@@ -139,8 +139,8 @@ def _creator_expiry_ms(state: ClusterState, creator: Principal, now_ms: int) -> 
     """Return when the creator's own token expires, or 0 if it never does.
 
     Forwarded calls do not carry the token's ID, so the token is found by its name. The name is
-    unique among valid API tokens. Browser sessions are skipped, because a session has the name of
-    the token that opened it.
+    unique among valid API tokens. Browser sessions are skipped, because a session is stored as a
+    token too, under the name of the token that opened it.
     """
     for token in state.tokens.values():
         valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)

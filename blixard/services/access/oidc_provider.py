@@ -27,7 +27,10 @@ from blixard.security import oidc
 
 REQUEST_SECONDS = 10.0
 CACHE_SECONDS = 300.0
-"""How long the metadata and the keys are kept. A withdrawn key is trusted for at most this long."""
+"""How long the provider's metadata and signing keys are cached.
+
+A withdrawn key is trusted for at most this long.
+"""
 
 _REPLY_BYTES_MAX = 1 << 20
 

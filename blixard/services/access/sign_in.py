@@ -3,8 +3,8 @@
 A sign-in exchanges the code of a sign-in link, or an OIDC response, for a session token.
 
 These calls have no authenticated caller, so they bypass the request pipeline. The HTTP transport
-serves them under ``/session/``. The node that receives a call proposes the command itself, and does
-not forward the call.
+serves them under ``/session/``. The node that receives a call proposes the session change to the
+consensus log itself, and does not forward the call to the leader.
 """
 
 from __future__ import annotations

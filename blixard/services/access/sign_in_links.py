@@ -1,4 +1,7 @@
-"""Implements SessionService. `blixard.services.access.sign_in` redeems the links."""
+"""Implements SessionService, which creates one-time sign-in links and lists browser sessions.
+
+`blixard.services.access.sign_in` exchanges a link for a session.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +25,8 @@ async def create_sign_in_link(
 ) -> r.CreateSignInLinkReply:
     """Record a sign-in link.
 
-    The call is not forwarded, because only the node that receives the call knows the caller's token
-    ID.
+    The link records the ID of the caller's token as its parent. Only the node that receives the
+    call knows that ID, so the call is not forwarded to the leader.
     """
     now_ms = ctx.node_ctx.now_ms()
 
@@ -129,9 +132,9 @@ def _check_policies_unaffected(
 ) -> None:
     """Refuse a link whose lower role or fewer tenants may change which policies apply.
 
-    For example, an operator creates a link with the role viewer. A `forbid` policy for operators
-    would not apply to that session. A `permit` policy for the caller's name would still apply, and
-    would give the session more than a viewer's access.
+    For example, a caller with the role operator creates a link with the role viewer. A `forbid`
+    policy for operators would not apply to that session. A `permit` policy for the caller's name
+    would still apply, and would give the session more than a viewer's access.
     """
     for attribute, narrowed in (
         ("role", role != caller.role),

@@ -54,8 +54,8 @@ async def merge_events(
             while True:
                 async with asyncio.timeout(EVENT_TIMEOUT_SECONDS):
                     event = await _next_event(items)
-                # Filter again here. A node of an older version applies only two of the filters, and
-                # sends changes as well as denials.
+                # Filter again here. A node of an older version ignores most of the request's
+                # filters, and sends changes as well as denials.
                 if event is None or (event.chain == DENIED and matches(event, request)):
                     return event
         except (BlixardError, TimeoutError) as error:

@@ -65,7 +65,7 @@ def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | Non
 
     If `tenants` is empty, the caller sees everything. Otherwise an event is visible if it concerns
     a resource of these tenants, a token limited to them, or a VM that is transferred to them. In
-    the event for a transfer, the name of the other tenant is redacted.
+    the event for a transfer, the old or new tenant is redacted if it is not in `tenants`.
     """
     if not tenants:
         return event

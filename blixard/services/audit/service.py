@@ -70,8 +70,9 @@ class AuditService:
     ) -> AsyncIterator[r.ListAuditEventsReply]:
         """Stream the audit events that match every filter, in time order or newest first.
 
-        If another node forwarded the call, send only this node's denials. The forwarding node
-        already has the changes in its own log.
+        If another node forwarded the call, send only this node's denials. The other events are
+        committed changes. Every node records those, so the forwarding node reads them from its own
+        audit log.
         """
         audit, tenants = ctx.node_ctx.audit, ctx.call.principal.tenants
         await in_thread(lambda: read_audit_log(audit.flush_all))
@@ -97,9 +98,9 @@ def _matching_events(
 ) -> Iterator[AuditEvent | None]:
     """Yield the events to list, and None for each skipped event. Blocking.
 
-    The caller reads in batches and can be cancelled only between batches. Each None counts toward
-    the size of a batch. Without the Nones, a filter that matches few events would let a cancelled
-    call read the rest of the log in a single batch.
+    `list_audit_events` reads in batches and can be cancelled only between batches. Each None counts
+    toward the size of a batch. Without the Nones, a filter that matches few events would let a
+    cancelled call read the rest of the log in a single batch.
     """
     # The filters `vm` and `from_index` need a forward read: `vm` follows a VM's renames in order,
     # and `from_index` reads on from a position in the log.
@@ -171,7 +172,11 @@ def record_denied(node_ctx: NodeContext, call: Call, error: BlixardError) -> Non
 
 
 def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord) -> None:
-    """Record locally that a VM starts without quorum. The consensus log is updated later."""
+    """Record in this node's audit log that a VM was started without quorum.
+
+    The start is not a denial, and has the result "ok". It is stored with the denials because the
+    chain of changes holds only committed entries. The consensus log is updated later.
+    """
     event = _denial_event(node_ctx, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
     node_ctx.audit.record_denial(replace(event, fields=("started alone",), code="ok"))
 

@@ -353,8 +353,9 @@ def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], It
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
     """Yield the implied actions of a call on backups.
 
-    The call fails if a policy forbids any of these actions. Whether the call is permitted at all is
-    checked separately, on the VMs of the backups.
+    The call fails if a policy forbids any of these actions. They need no permission of their own.
+    The caller's permission for the called method is checked separately, on each VM that was backed
+    up.
     """
     request = call.request
     for backup in call.backups or ():

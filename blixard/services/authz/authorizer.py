@@ -114,7 +114,7 @@ class Authorizer:
     ) -> str | None:
         """Return the name of the policy that forbids the method on the resource.
 
-        Return None if the method is allowed, and '' if it is denied without a named policy.
+        Return None if the method is allowed, and '' if only the built-in rules deny it.
         """
         if not self.has_policies_for(state, principal):
             return None
@@ -128,7 +128,7 @@ class Authorizer:
         resources: Iterable[Resource],
         actions: Sequence[Action],
     ) -> None:
-        """Check that the principal may perform the actions of a call.
+        """Check a call's actions: its effects, each expressed as a method on a resource.
 
         The check fails if a policy forbids any of the actions. If the caller has permission for the
         called method, only the actions marked `required` need a permission of their own. If the

@@ -1,7 +1,8 @@
 """Resolves the backups that a call names, then authorizes the call on them.
 
-Backups are in a store and not in the replicated state, so the pipeline cannot resolve them when it
-admits a call. Every handler that touches backups must pass them through `authorize_backups`.
+Backups are in a store and not in the replicated state, so the request pipeline cannot look them up
+when it first authorizes a call. Every handler that touches backups must pass them through
+`authorize_backups`.
 """
 
 from __future__ import annotations

@@ -48,7 +48,8 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
 
     Return None for any other restore.
 
-    :raises BlixardError: if the request needs `host_is_off`, or the host is not off.
+    :raises BlixardError: if the VM's node is unreachable and `host_is_off` is not set, or if
+        `host_is_off` is set and the node is reachable.
     """
     node_ctx = ctx.node_ctx
     if request.host_is_off and not request.replace:

@@ -1,8 +1,8 @@
 """Implements RestoreVm, which restores a backup as a new VM or in place of an existing VM.
 
-All files are complete on this node before a single command records the restore. Until then, no file
-of an existing VM is touched. Afterwards the control loop for the VM replaces the old files with the
-restored files (see `blixard.reconcile.vm.restore`).
+The restored files are first written to this node in full. One command then records the restore.
+Until then, no file of an existing VM is touched. Afterwards the control loop for the VM replaces
+the old files with the restored files (see `blixard.reconcile.vm.restore`).
 """
 
 from __future__ import annotations

@@ -72,13 +72,13 @@ class RestorePlan:
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         """Return the restore command for the given state.
 
-        :param stored: the image, or None if it has not been read yet.
+        :param stored: the backup's base image on this node, or None if it is not imported yet.
         :raises BlixardError: if the VM cannot be restored.
         """
         node_ctx, old = self._ctx.node_ctx, self._vm_to_replace(state)
         fenced_vm = old if self._fence else None
-        # A VM whose host is off moves to this node, and keeps only the addresses that are valid
-        # here.
+        # If the host of the VM to replace is off, the restore moves that VM to this node. The VM
+        # keeps only the IP addresses that are valid here.
         local_vm = (
             old
             if fenced_vm is None

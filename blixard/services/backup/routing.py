@@ -45,9 +45,9 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
 async def should_open_store_locally(node_ctx: NodeContext, call: Call, node: str) -> bool:
     """Return whether `node` has just failed, so that this node should open the store instead.
 
-    `node` is the result of `store_node`. `store_node` also falls back to this node, but only after
-    the cluster state has recorded the outage. This function probes `node`, and so covers the time
-    until then. There is no fallback if the caller named the node, or if a VM is replaced in place.
+    `store_node` has chosen `node` from the cluster state, which records an outage only after a
+    delay. This function therefore probes `node`. The result is always False if the caller named the
+    node, or if a VM is replaced in place.
     """
     request: Any = call.request
     if call.entry_node or request.node or getattr(request, "replace", False):
@@ -71,7 +71,8 @@ async def follow_migrations(
                     has_migrated = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
                     yield item
         except BlixardError as error:
-            # After a migration, the source may be rebooting and the target may not be ready yet.
+            # Retry only after a migration: its source node may be rebooting, and its target may not
+            # be ready yet.
             if error.code is not Code.UNAVAILABLE or not retries_left:
                 raise
             retries_left -= 1

@@ -56,7 +56,11 @@ StoresByNode = Mapping[str, tuple[VmBackupStore, ...]]
 async def set_backup_schedule(
     ctx: CallContext, request: r.SetBackupScheduleRequest
 ) -> r.BackupScheduleReply:
-    """Create or change a schedule. An identical request changes nothing, not even the author."""
+    """Create or change a schedule. An identical request changes nothing.
+
+    A change makes the caller the schedule's author. Scheduled backups are authorized as if the
+    author had requested them.
+    """
     ctx.check_level(SCHEDULES_LEVEL)
     name, mask = request.spec.name, request.update_mask
     given = await in_thread(lambda: normalize_spec(request.spec))
@@ -135,7 +139,7 @@ async def prune_backup_schedule(
 ) -> r.PruneBackupScheduleReply:
     """Delete the backups that a schedule's retention rules do not keep.
 
-    The call prunes only the directory that this node has configured for the store.
+    Each node maps a store's name to a directory. The call prunes only this node's directory.
     """
     check_local_node(ctx)
     node_ctx, schedule = ctx.node_ctx, _require_schedule(ctx.node_ctx.state, request.name)
