@@ -1,4 +1,4 @@
-"""Warns in the reply when a call overcommits a node while no capacity limit is set."""
+"""Adds a warning to the reply if a call exceeds a node's capacity limit that is not enforced."""
 
 from __future__ import annotations
 

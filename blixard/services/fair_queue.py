@@ -29,16 +29,17 @@ class FairQueue:
     def slot(self, call: Call) -> AbstractAsyncContextManager[None]:
         """Return a context manager that holds one of the caller's slots for the call.
 
-        The slot stays held if the call is forwarded. Waiting calls get slots in FIFO order.
+        A call that is forwarded to another node keeps its slot on this node. Waiting calls get
+        slots in FIFO order.
         """
         return self._hold_slot(call) if self._is_limited(call) else nullcontext()
 
     def _is_limited(self, call: Call) -> bool:
         """Return whether a call is subject to the limit.
 
-        Calls of unbounded duration are exempt. So are forwarded calls, which already hold a slot on
-        the forwarding node. If a forwarded call needed a second slot, two nodes with full queues
-        could wait for each other forever.
+        Calls of unbounded duration are exempt. So are calls that another node has forwarded here,
+        which already hold a slot on that node. If a forwarded call needed a second slot, two nodes
+        with full queues could wait for each other forever.
         """
         method, principal = call.method, call.principal
         return (

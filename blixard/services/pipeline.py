@@ -77,11 +77,12 @@ class Pipeline:
     Implements `blixard.services.base.call.Dispatcher`.
 
     :param readiness: returns the reason why the daemon is not ready, or ''.
-    :param can_lead: returns whether the node can act as leader although it is not ready, for
-        example while the hypervisor is unavailable.
+    :param can_lead: returns whether the node can run the calls that are forwarded to the leader.
+        This can be true before the node is ready, for example while the hypervisor is unavailable.
     :param rates: the rate limit per caller; None means unlimited.
     :param before_metrics: updates the gauges before they are read.
-    :param is_witness: whether this node is a witness, which runs only some calls itself.
+    :param is_witness: whether this node is a witness: a Raft voter that runs no VMs. A witness
+        refuses the calls that need a hypervisor, an image store or the cluster's keys.
     """
 
     def __init__(
@@ -166,7 +167,7 @@ class Pipeline:
                 yield item
 
     def _stream_vm(self, call: Call) -> VmRecord | None:
-        """Return a stream's VM if moving the VM to another tenant could end the caller's access."""
+        """Return the VM to watch for a change of tenant, or None if the stream needs no watch."""
         if not call.principal.tenants or call.method.service != "VmService":
             return None
         record = named_records(call, self.context_for(call.principal).state).get(SUBJECT_FIELD)
@@ -199,8 +200,8 @@ class Pipeline:
         if (request := normalize_request(call.request)) is not call.request:
             call = replace(call, request=request)
         node_ctx = self.context_for(call.principal)
-        # If the policies still have to be compiled, skip this check. The call is authorized once
-        # they are compiled, before its handler runs.
+        # If the policies are not compiled yet, postpone authorization. `unary` and `stream` wait
+        # for the compilation, and then authorize the call before its handler runs.
         if not self.authorizer.needs_compile(node_ctx.state):
             self._call_authorizer.admit(node_ctx, call)
         validate.caller(call.caller)
@@ -245,9 +246,9 @@ class Pipeline:
 
         A request ID contains a timestamp, and results are stored only for a limited time window. An
         ID outside that window is rejected, because a retry could no longer be recognized. The
-        window follows the timestamps of committed changes, so a clock that once ran ahead can have
-        moved the window into the future. Even then, a generated ID gets a timestamp inside the
-        window.
+        window advances with the timestamps of committed changes. If a node's clock once ran ahead,
+        the window can therefore start in the future. In that case, a new ID gets the start of the
+        window as its timestamp.
         """
         now_ms, window_ms = self._node_ctx.now_ms(), self._node_ctx.state.result_window_ms
         from_ms = earliest_accepted_ms(self._node_ctx.state, now_ms)
@@ -283,8 +284,9 @@ class Pipeline:
                 "will be accepted",
                 field="request_id",
             )
-        # `from_ms`, the start of the window, can be in the future. Accept timestamps near `from_ms`
-        # too, because a forwarding node then uses `from_ms` in the IDs that it generates.
+        # `from_ms`, the start of the window, can be in the future. Nodes then generate IDs with the
+        # timestamp `from_ms`, and may forward those calls here. So accept timestamps near
+        # `from_ms`.
         if issued_ms - max(now_ms, from_ms) > FUTURE_SLACK_MS:
             ahead_ms = issued_ms - now_ms
             raise invalid(

@@ -109,8 +109,8 @@ class Router:
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """Run a streaming call on the responsible node."""
-        # Follow migrations even in a single-node cluster, because other nodes may join while the
-        # console is open.
+        # A console stream reconnects when its VM migrates. That applies even in a single-node
+        # cluster, because other nodes may join while the console is open.
         if is_console_stream(call) and not call.entry_node:
             return stream_across_migrations(call, self._route_stream, lambda: self._node_ctx.state)
         if isinstance(call.request, r.BackupVmRequest) and not call.entry_node:
@@ -132,7 +132,10 @@ class Router:
                 yield item
 
     async def _stream_merged_audit_log(self, call: Call) -> AsyncGenerator[Value, None]:
-        """Yield the audit log, merged with the denials that the other nodes recorded."""
+        """Yield the audit log, merged with the denied calls that the other nodes recorded.
+
+        Denied calls are not replicated, so each node has to be queried.
+        """
         call, state = self._pipeline.admit(call).call, self._node_ctx.state
         assert isinstance(call.request, r.ListAuditEventsRequest)
         witnesses = [member.name for member in state.members.values() if member.is_witness]
@@ -295,8 +298,8 @@ def _vm_node(state: ClusterState, local_node: str, request: Any) -> str:
 def _image_node(state: ClusterState, local_node: str, request: Any) -> str:
     """Return the node that should serve a call on an image.
 
-    That is this node if it has a replica, or if no node has one. Otherwise it is another node with
-    a replica, preferably an undamaged replica.
+    Prefer this node if it has a replica, then a node with an undamaged replica, then a node with a
+    damaged replica. If no node has a replica, return this node.
     """
     image = state.images.get(f"{request.name}:{request.version}")
     replica_nodes = () if image is None else image.holders

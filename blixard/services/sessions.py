@@ -35,7 +35,7 @@ class Sessions:
 
     @asynccontextmanager
     async def guard(self, principal: Principal, vm: VmRecord | None = None) -> AsyncIterator[None]:
-        """Run the enclosed work for as long as the principal keeps its access.
+        """Let the enclosed block run for as long as the principal keeps its access.
 
         :raises BlixardError: UNAUTHENTICATED once the token is revoked or has expired; NOT_FOUND
             once the VM has moved to a tenant outside the caller's scope.
@@ -46,8 +46,8 @@ class Sessions:
         session = Session(principal, vm)
         deadline = self._deadline(session)
         if deadline is not None and deadline <= asyncio.get_running_loop().time():
-            # Raise now if the session has already ended. The timeout below would interrupt only
-            # work that awaits something.
+            # Raise now if the session has already ended. The timeout below could not interrupt a
+            # block that never awaits.
             raise self._session_ended_error(session)
         timeout = asyncio.timeout_at(deadline)
         try:

@@ -1,8 +1,9 @@
 """Answers calls while a node starts, and reports what the node is waiting for.
 
-A node that waits for its cluster's state may wait forever, for example if it was removed or no peer
-can reach it. Such a node therefore accepts requests to join again or to leave. Apart from the
-health check, all other calls need the state and are rejected.
+A node that has joined a cluster waits to receive the cluster's state. That wait may never end, for
+example if the node was removed or no peer can reach it. Such a node therefore accepts requests to
+join again or to leave. Apart from the health check, all other calls need the state and are
+rejected.
 """
 
 from __future__ import annotations

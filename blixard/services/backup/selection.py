@@ -25,7 +25,7 @@ from blixard.services.base.context import CallContext
 
 
 class SelectedBackup(NamedTuple):
-    """A backup, and the context of the call that is authorized for it."""
+    """A selected backup, with a call context that has been authorized on that backup."""
 
     ctx: CallContext
     backup: VmBackup

@@ -178,9 +178,9 @@ async def delete_vm_backups(
         backups = with_unreadable(
             await resolve_backups(ctx, store, request.name, request.backups), store
         )
-    # Do not authorize here if no backups were found. A retry normally finds none, because the first
-    # call deleted them. `commit` returns the stored outcome for a retry, and authorizes any other
-    # call.
+    # If no backups were found, leave authorization to `commit`. A retry normally finds none,
+    # because the first call deleted them. For a retry, `commit` returns the first call's outcome.
+    # If the call is not a retry, `commit` authorizes it.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()
     decision = Decision(
@@ -191,8 +191,8 @@ async def delete_vm_backups(
     freed = await delete_backups(
         ctx.node_ctx.backups, [b for b in backups if b.id in deleted], store=store
     )
-    # Hide the reason from callers that are limited to certain tenants, because it may name another
-    # tenant's backup.
+    # `freed.blocker` says why some space could not be freed, and may name another tenant's backup.
+    # Hide that text from callers that are limited to certain tenants.
     reason = freed.blocker if not ctx.call.principal.tenants else "some space could not be freed"
     return r.DeleteVmBackupsReply(
         deleted=deleted,

@@ -52,7 +52,10 @@ async def browse_vm_backup(
 async def read_vm_backup_file(
     ctx: CallContext, request: r.ReadVmBackupFileRequest
 ) -> AsyncIterator[r.VmBackupFilePart]:
-    """Stream a file's description, then its content or a directory's archive, then the hash."""
+    """Stream a file from a backup: its metadata, then its content, then the content's SHA-256.
+
+    For a directory, the content is an archive of the directory.
+    """
     ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
     ctx, backup, warnings = await select_backup(ctx, request.store, request.name, request.backup)
     action = f"read {request.disk}:{request.partition or ''}:{request.path}"

@@ -19,8 +19,8 @@ class Call(Struct, frozen=True, kw_only=True):
     - `caller`: the unverified name that the client gave itself, recorded in the audit log.
     - `deadline`: a time on the event loop's clock, or None for no deadline.
     - `body`: the bytes of an upload, in order; None for other kinds of call.
-    - `inputs`: the messages that a BIDIRECTIONAL caller sends after `request`, of the same type.
-      The iterator ends when the caller stops sending. None for other kinds of call.
+    - `inputs`: the messages that follow `request` in a BIDIRECTIONAL call. They have the same type
+      as `request`. The iterator ends when the caller stops sending. None for other kinds of call.
     - `entry_node`: the node that forwarded the call; empty if the client called this node directly.
     - `address`: the client's IP address; empty on a Unix socket.
     - `on_accepted`: called when a stream has passed authorization and validation. The callback may
@@ -57,7 +57,7 @@ class Dispatcher(Protocol):
         """Run a SERVER_STREAM or BIDIRECTIONAL call; closing the iterator cancels it."""
 
     def unix_principal(self, uid: int | None) -> Principal:
-        """Return the principal of a Unix socket peer. `uid` is None if the transport lacks it."""
+        """Return the principal of a Unix socket peer. `uid` is None if it is unknown."""
 
     def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
         """Return the principal of an API token. Call this once per call.

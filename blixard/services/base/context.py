@@ -47,7 +47,8 @@ UNKNOWN_OUTCOMES_MAX = 5
 class Decision(Struct, frozen=True, kw_only=True):
     """The change that a service wants to commit. `body` is None if nothing needs to change.
 
-    `memo` is stored with the result, so that a retried request gets the same reply.
+    `memo` is data that the handler needs for its reply. The data is stored with the command's
+    outcome, so that a retried request gets the same reply.
     """
 
     body: c.Body | None
@@ -85,9 +86,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
         self.authorizer.reauthorize(self.node_ctx, self.call)
 
     def denial(self, method: Method, request: Value) -> BlixardError | None:
-        """Return the error that the caller would get for another call, or None if it is allowed.
+        """Return the authorization error that the caller would get for `method`, or None.
 
-        The other call is not made, and a denial is not recorded in the audit log.
+        `method` is not called, and a denial is not recorded in the audit log.
         """
         call = replace(self.call, method=method, request=request, backups=None)
         try:
@@ -101,7 +102,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return self.authorizer.is_forbidden(self.node_ctx, self.call, action, resource)
 
     def authorize_new_vm(self, spec: VmSpec) -> None:
-        """Authorize the creation of a VM on this node, before its disk is transferred."""
+        """Authorize the creation of a VM on this node. Call this before copying the VM's disk."""
         tenant, labels = self.new_vm_owner(), policy_labels(spec.labels)
         vm = Resource(
             kind="vm", name=spec.name, tenant=tenant, node=self.node_ctx.node, labels=labels
@@ -182,9 +183,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     def _check_outcome(self, outcome: Outcome) -> Outcome:
         """Return a successful outcome, or raise the error of a failed outcome.
 
-        The error reveals no details about the resources of other tenants. If another tenant uses a
-        name, the error says only that the name is taken. Mentioning a VM that the caller cannot
-        find would be confusing.
+        The error reveals no details about the resources of other tenants. If another tenant uses
+        the requested name, the error says only that the name is taken. The usual error would be
+        confusing, because it mentions a VM that the caller cannot find.
         """
         if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
             name, state = outcome.key, self.node_ctx.state

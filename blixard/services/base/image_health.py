@@ -1,6 +1,6 @@
 """Reports the health of this node's image replicas to the replicated state.
 
-The local image store records which of its files are damaged, and that record is authoritative.
+The local image store is the authority on which of its files are damaged.
 `report` updates the state as soon as damage is found or repaired, and `report_all` catches up on
 reports that failed.
 """
@@ -35,7 +35,7 @@ class ImageHealthReporter:
     propose: Callable[[c.Body], Awaitable[Outcome]]
 
     async def report(self, sha256: str, *, damaged: bool) -> bool:
-        """Record whether this node's replica is damaged. Return True if the state changed.
+        """Report whether this node's replica is damaged. Return True if the state changed.
 
         :raises BlixardError: if the report cannot be committed.
         """

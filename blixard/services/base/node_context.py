@@ -29,7 +29,7 @@ from blixard.usage.recorder import UsageRecorder
 
 
 class PeerCaller(Protocol):
-    """Sends a request, as this node, to the node that the request concerns."""
+    """Sends a request to another node, using this node's identity and not a client's."""
 
     async def __call__(self, node: str, request: Value) -> Value:
         """Return the reply.

@@ -38,9 +38,9 @@ class PendingPlacements:
     def decide_with_pending(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
         """Run `decide` on a state that includes the pending placements.
 
-        If `decide` fails, it runs again without the pending placements, because they may overstate
-        the load in two ways. A placement that has just been applied is briefly counted both in the
-        state and as pending. Also, a pending placement may still be rejected.
+        If `decide` fails, it runs again without the pending placements, because counting them can
+        overstate the load. A pending placement may still be rejected, and a placement that has just
+        been applied is briefly counted twice: in the state and as pending.
         """
         if self._loads:
             with suppress(BlixardError):

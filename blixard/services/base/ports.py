@@ -23,7 +23,10 @@ from blixard.services.base.image_health import ImageHealthReporter
 
 
 class ClusterSwitch(Protocol):
-    """Switches this node to another cluster. The node restarts, and rejects changes until then."""
+    """Switches this node to another cluster.
+
+    A switch ends with a restart of the node. Until that restart, the node rejects changes.
+    """
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Join the cluster at these addresses with an enrolment token; return the new identity."""

@@ -120,7 +120,11 @@ def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
 
 
 def _backup_or_vm_resource(state: ClusterState, backup: VmBackup) -> Resource:
-    """Return the resource to authorize for a backup: the current VM, if it still exists."""
+    """Return the resource to authorize for a backup.
+
+    That is the backup's VM as it is now. If the VM is deleted or hidden from the caller, the
+    resource is the VM as it was when the backup was taken.
+    """
     vm = current_vm(state, backup.uuid)
     return backup_resource(backup) if vm is None else resource_of(vm)
 
@@ -142,7 +146,7 @@ def audit_resource(call: Call, state: ClusterState) -> Resource | None:
 
 
 def _schedule_resource(call: Call, state: ClusterState) -> Resource:
-    """Return a schedule's policy resource: the cluster, with the schedule's name and tenant."""
+    """Return a schedule's policy resource: `CLUSTER`, with `name` and `tenant` filled in."""
     request: Any = call.request
     name = getattr(getattr(request, "spec", request), "name", "")
     if (schedule := state.schedules.get(name)) is not None:
@@ -152,7 +156,7 @@ def _schedule_resource(call: Call, state: ClusterState) -> Resource:
 
 
 def _security_group_resource(call: Call, state: ClusterState) -> Resource:
-    """Return a security group's policy resource: the cluster, with the group's name and tenant."""
+    """Return a group's policy resource: `CLUSTER`, with `name` and `tenant` filled in."""
     request: Any = call.request
     name = getattr(getattr(request, "spec", request), "name", "")
     if (group := state.security_groups.get(name)) is not None:
@@ -196,7 +200,7 @@ def default_tenant(principal: Principal) -> str:
 def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
     """Reject a request whose `tenant` is not the owner of the existing VM or volume.
 
-    Two teams may choose the same name, and the second team must not take over the first team's VM.
+    Two tenants may choose the same VM name, and the second must not take over the first's VM.
     A VM changes tenant only through `new_tenant`.
 
     :raises BlixardError: FAILED_PRECONDITION.

@@ -37,14 +37,14 @@ def bound(
 class Rpc(Generic[RequestT]):
     """The server side of one API method: its handler and its validation.
 
-    The type `request` identifies the method in `blixard.schema.methods`.
+    `request` is the request's class, which identifies the method in `blixard.schema.methods`.
 
     - `fields`: the rule for each field, used for validation and for the OpenAPI document. A field
       that accepts any value of its type needs no rule.
     - `check`: validates the rules that span several fields, after the rules in `fields`.
     - `level`: the feature level (a number that increases with new releases) that every node must
-      support. The level is checked before the call is forwarded, because an older node would not
-      understand the call.
+      support. The level is checked before the call is forwarded to another node, because an older
+      node would not understand the call.
     """
 
     request: type[RequestT]

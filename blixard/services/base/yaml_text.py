@@ -1,7 +1,8 @@
-"""Writes the YAML that diffs compare. The output is PyYAML's, produced about fifty times faster.
+"""Writes the same YAML as PyYAML, about fifty times faster.
 
-Every ApplyVm call and every dry run produces such YAML, and PyYAML's pure-Python emitter would
-dominate the time for a call. This module writes documents that contain only plain values. That
+Calls such as ApplyVm, including dry runs, return a resource as YAML before and after the change,
+for use in a diff. PyYAML's pure-Python emitter would dominate the time for such a call. This module
+writes documents whose scalars are all integers, booleans or simple strings (see `_PLAIN`). That
 covers nearly all documents, and any other document is passed to PyYAML.
 """
 
@@ -83,7 +84,7 @@ def _format_scalar(value: object) -> str:
     raise _NotPlain
 
 
-@lru_cache(maxsize=4096)  # the keys, and most values, are the same in every text
+@lru_cache(maxsize=4096)  # the keys, and most values, are the same in every document
 def _format_string(value: str) -> str:
     if not value:
         return "''"

@@ -60,8 +60,8 @@ async def revoke_enrolment(ctx: CallContext, request: r.RevokeEnrolmentRequest) 
 
 def _reply(ctx: CallContext, token_id: str) -> r.EnrolmentReply:
     state = ctx.node_ctx.state
-    # Choose the member that a joining host can reach through a relay. Prefer this node, which is
-    # known to be up, and then a voter.
+    # The reply names one member that has a relay server, through which a joining host can reach
+    # that member. Prefer this node, which is known to be up, and then a voter.
     relay_member = min(
         (member for member in state.members_sorted() if member.relays),
         key=lambda member: (member.name != ctx.node_ctx.node, not member.is_full_voter),

@@ -42,7 +42,7 @@ _CALL_ERROR_CODES = (
 
 
 async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.JoinClusterReply:
-    """Admit a host as a member, and return its certificate, the secrets and its peers.
+    """Admit a host as a member, and return its certificate, its peers and cluster secrets.
 
     A retry with the same request ID returns the same member ID and a certificate for the same key,
     and does not consume another use of the enrolment token.
@@ -125,10 +125,11 @@ async def renew_certificate(
 
 
 async def enter_cluster(ctx: CallContext, request: r.EnterClusterRequest) -> r.EnterClusterReply:
-    """Make this node join another cluster. The node must be empty and its cluster's only node.
+    """Make this node join another cluster.
 
-    These conditions do not apply if the node rejoins its own cluster, for example after it was
-    removed or the cluster was recovered without it.
+    The node must be the only node of its current cluster, and must have no data that it would lose.
+    These conditions do not apply if the node rejoins its own cluster, for example after the node
+    was removed or the cluster was recovered without the node.
     """
     is_rejoining = enrolment.parse(request.enrolment_token).pins(ctx.node_ctx.ca_sha256)
     if not is_rejoining and (blocker := join_blocker(ctx.node_ctx.state, ctx.node_ctx.node)):
@@ -217,8 +218,10 @@ async def _issue_certificate(
 
 
 def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> str:
-    """Run the checks that need no state, and return the host's verified peer ID, or ''.
+    """Run the checks that need no cluster state.
 
+    :returns: the joining host's verified peer ID from its certificate request, or '' if the request
+        has none.
     :raises BlixardError: for a bad name, key or clock.
     """
     csr = read_request(request.certificate_request.encode())

@@ -210,8 +210,8 @@ def check_local_node(node_ctx: NodeContext, name: str) -> None:
 async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
     """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
-    :raises BlixardError: FAILED_PRECONDITION if too few voters are still reachable after waiting
-        for `QUORUM_WAIT_SECONDS`. The wait is needed because a newly elected leader has had no
+    :raises BlixardError: FAILED_PRECONDITION if too few voters have become reachable within
+        `QUORUM_WAIT_SECONDS`. The wait is needed because a newly elected leader has had no
         responses from its followers yet, so they all look unreachable.
     """
     deadline = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS

@@ -1,6 +1,7 @@
-"""Decides which calls a witness runs itself. A witness forwards calls like any other node.
+"""Decides which calls a witness can run locally.
 
-A witness is a Raft voter that runs no VMs and holds no cluster keys.
+A witness is a Raft voter that runs no VMs and holds no cluster keys. Calls that must run on another
+node are not affected: a witness forwards them, as every node does.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ def check_runs_on_witness(state: ClusterState, node: str, method: Method) -> Non
     if method.effect is Effect.LOCAL and (
         method.resource not in _DATA_RESOURCES or method.where is Routing.VM_NODE
     ):
-        # A witness has no VMs, so a call that is routed to a VM's node runs here only to report
-        # that the VM does not exist.
+        # `VM_NODE` calls are forwarded to the node that has the VM, which is never a witness. Such
+        # a call runs here only if the VM does not exist, so let the handler report that.
         return
     if len(state.members) <= 1:
         raise BlixardError(

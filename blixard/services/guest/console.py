@@ -54,8 +54,8 @@ async def read_console(
 ) -> AsyncIterator[r.ConsoleChunk]:
     """Stream the log from the requested position, in chunks of at most 64 KiB.
 
-    Following ends when the VM is deleted or migrated. After a migration, the last item names the
-    new node. A VM that has never run has an empty log.
+    With `follow`, the stream continues until the VM is deleted or migrated. After a migration, the
+    last item names the new node. A VM that has never run has an empty log.
 
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left for following.
     """
@@ -81,7 +81,9 @@ async def read_console(
             await cancel_all(vm_left)
         vm = node_ctx.state.vms.get(uuid)
         if vm is not None and vm.node != node_ctx.node:
-            # An offline migration continues the same log file; a live migration starts a new file.
+            # Tell the caller where to continue on the new node, counting from 1. That node starts a
+            # new log file after a live migration, and continues this file after an offline
+            # migration.
             next_byte = 1 if was_live_migration(node_ctx, uuid) else reader.offset + 1
             yield r.ConsoleChunk(moved_to=vm.node, next_byte=next_byte)
     finally:

@@ -123,8 +123,8 @@ def _is_continuation(request: Value) -> bool:
 def _continuation_request(request: Value, name: str, handoff: r.ConsoleChunk) -> Value:
     """Return the request that continues the stream on the VM's new node.
 
-    The request repeats no output. It omits `force`, so it never takes the console from another
-    caller.
+    The request starts at the first byte that the caller has not received. It omits `force`, so it
+    never takes the console from another caller.
     """
     if isinstance(request, r.ConsoleInput):
         return r.ConsoleInput(name=name, from_byte=handoff.next_byte)

@@ -21,13 +21,14 @@ class LogReader:
 
     The files of a rotated log are identified by inode, because their names change. A file stays
     open until its end is reached, so that its inode cannot be reused meanwhile. The file is then
-    closed, because inotify does not report the removal of a directory while a file in that
-    directory is open.
+    closed, so that a caller who watches the log's directory notices if the directory is removed.
+    inotify does not report that removal while a file in the directory is open.
 
     :param offset: the byte offset at which to start, in the file with the inode number `inode`.
-    :param inode: 0 selects the newest file. If `offset` is also 0, reading starts at the beginning
-        of the oldest file instead. Reading also starts there if rotation has removed the file with
-        this inode.
+    :param inode: the file in which to start, or 0 for the newest file.
+
+    In two cases, reading starts at the beginning of the oldest file: if `offset` and `inode` are
+    both 0, and if rotation has removed the file `inode`.
     """
 
     def __init__(self, log: Path, offset: int = 0, inode: int = 0) -> None:
@@ -54,7 +55,8 @@ class LogReader:
                     )
                     self._close_file()
                     return b""
-                # The file has been rotated and cannot grow any more, so one last read suffices.
+                # Output may have arrived between the read above and the rotation. The rotated file
+                # cannot grow any more, so read it once more before moving on.
                 rest = _read_chunk(self._file)
                 if rest:
                     newer.close()

@@ -30,7 +30,7 @@ SessionStream = ConsoleStream | DisplayStream
 
 
 class Traffic:
-    """Counts the bytes that a console or display session has carried, for the log."""
+    """Counts the bytes that a console or display session has carried, for the daemon's log."""
 
     def __init__(self) -> None:
         self.read_bytes = 0
@@ -148,7 +148,7 @@ class ConsoleSessions:
 async def _guest_output(
     ctx: CallContext, record: VmRecord, request: r.ConsoleInput, stream: ConsoleStream
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the guest's live output, or its output since `from_byte`, read from the log."""
+    """Yield the guest's output from `stream`, or from the console log if `from_byte` is set."""
     if not request.from_byte:
         while data := await stream.read():
             yield data
@@ -173,14 +173,15 @@ async def _read_until_closed(stream: ConsoleStream) -> None:
 async def forward_input(
     ctx: CallContext, request: SessionInput, session: Traffic, stream: SessionStream
 ) -> None:
-    """Write the caller's input to the console. A failure ends the session."""
+    """Write the caller's input to the console or display. A failure ends the session."""
     assert ctx.call.inputs is not None
     try:
         await _write(session, stream, request.data)
         async for item in ctx.call.inputs:
             await _write(session, stream, _input_data(item))
     except Exception:
-        # Closing the stream wakes the reader, which then collects the error from this task.
+        # Closing the stream ends the loop that relays the guest's output. The session's handler
+        # then collects the error from this task.
         await stream.close()
         raise
 

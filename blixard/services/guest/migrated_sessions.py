@@ -17,7 +17,7 @@ STATE_WAIT_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""
 
 _GUEST_ERROR_FIELDS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
-"""The request fields whose errors show that the guest responded, and so had not migrated."""
+"""An error about one of these request fields shows that the guest responded and is still here."""
 
 
 async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
@@ -28,10 +28,11 @@ async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
 
 
 async def migrated_to(node_ctx: NodeContext, uuid: str) -> str:
-    """Return the node to which a disconnected guest was live-migrated, or '' if it was not.
+    """Return the node to which a guest was live-migrated, or '' if it was not.
 
-    If a live migration is in progress, wait for its result. The guest leaves this node before the
-    cluster state records the new node.
+    Call this after the connection to the guest has ended. If a live migration is in progress, this
+    function waits for its result, because the guest leaves this node before the cluster state
+    records the new node.
     """
     async for _ in node_ctx.consensus.watch():
         if (node := _new_node(node_ctx, uuid)) is not None:
@@ -55,7 +56,7 @@ async def migration_errors(
 
     :param consequence: the part of the message that tells the caller how the migration affected the
         operation, and what to do.
-    :param reason: the reason of the error that is raised.
+    :param reason: the machine-readable `reason` of the new error.
     """
     try:
         yield

@@ -1,4 +1,4 @@
-"""Implements MemberService/RenewLease, for a node that reaches this member but not the leader."""
+"""Implements RenewLease. A node that cannot reach the leader renews through another node."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from blixard.services.base.context import CallContext
 async def renew_lease(ctx: CallContext, request: r.RenewLeaseRequest) -> r.RenewLeaseReply:
     """Commit a renewal of the calling node's lease.
 
-    A node holds a lease so that its VMs with high availability may run. If the lease expires, those
-    VMs can fail over to other nodes.
+    If a node's lease expires, the node's highly available VMs can fail over to other nodes.
     """
     node = ctx.call.entry_node
     if node not in ctx.node_ctx.state.nodes:

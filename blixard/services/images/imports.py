@@ -173,8 +173,8 @@ class ImageImportService:
         """Return a reply if the import needs no transfer, otherwise None.
 
         No transfer is needed if the call is a retry, or if the image already exists with the
-        requested content. For a new name or version, the source is always read, even if this node
-        has the content. The source must then match the checksum.
+        requested content. For a new name or version, the source is always read and verified against
+        the checksum, even if this node already has content with that checksum.
         """
         outcome = ctx.stored_outcome()
         record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
@@ -225,10 +225,12 @@ class ImageImportService:
     async def _reuse_existing_content(
         self, ctx: CallContext, request: ImportRequest, stored: StoredImage, source: SourceFile
     ) -> StoredImage:
-        """Return the existing image's content if that image was converted from the same source.
+        """Return the content to record: `stored`, or the content that the image already has.
 
-        Two imports of one source file can produce different bytes. That happens if the qemu-img
-        version differs, or if an older release treated the file as raw.
+        An image with this name and version keeps its content if that content was converted from the
+        same source file. This matters because two imports of one source file can produce different
+        bytes. That happens if the qemu-img version differs, or if an older release treated the file
+        as raw.
         """
         old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if old is None or old.sha256 == stored.sha256 or old.made_of.sha256 != source.sha256:
@@ -246,8 +248,8 @@ def _reply_if_on_other_nodes(
 ) -> r.ImageReply | None:
     """Return a no-change reply, or None if the image must be imported on this node.
 
-    The reply is returned if other nodes have the image and the request gives the URL of a checksum
-    list.
+    The image exists, but this node does not store it. The import is skipped only if another node
+    has an intact replica, and the request gives its checksum as the URL of a checksum list.
 
     Normally a client first calls ApplyVmImage with the checksum, to learn whether the cluster has
     the image. If the client then imports an existing image anyway, it wants a replica on this node.
@@ -281,7 +283,7 @@ async def _partial_upload(
 ) -> SavedPrefix | None:
     """Return the partial upload to resume.
 
-    :raises BlixardError: if this node does not have it.
+    :raises BlixardError: if this node has no partial upload with the request's offset and hash.
     """
     if not request.offset_bytes:
         return None

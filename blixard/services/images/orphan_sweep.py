@@ -1,7 +1,7 @@
 """Removes orphans: image files that no image record refers to. One cleanup run is a sweep.
 
 An import stores the file first and commits the record afterwards. In between, the file must not be
-treated as an orphan, not even by the cleanup of another import of the same content.
+treated as an orphan, not even by the sweep that follows a failed import of the same content.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class ImportTracker:
     """Tracks the imports in progress on this node, and removes orphans when no import is running.
 
     :param read_index: waits until `state` contains all committed changes.
-    :param needed: returns the images to keep although they have no record. Blocking.
+    :param needed: a blocking function that returns the SHA-256 of each file that must be kept even
+        without an image record.
     """
 
     def __init__(

@@ -64,7 +64,7 @@ def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetTy
 def _record_tenant(
     ctx: CallContext, request: ImportRequest | r.ApplyVmImageRequest
 ) -> str | UnsetType:
-    """Return the tenant for the record, or UNSET to keep its current tenant."""
+    """Return the tenant for the record. For an existing image, UNSET keeps the current tenant."""
     exists = f"{request.name}:{request.version}" in ctx.node_ctx.state.images
     if exists and not request.tenant:
         return UNSET
@@ -77,8 +77,8 @@ def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:
 
     A shared image is visible to all tenants. Two calls qualify: an export, and an ApplyVmImage call
     that declares the image exactly as it already is. Neither needs the permission to change shared
-    images. A caller without that permission can therefore list the images, and later apply the
-    unchanged list.
+    images. A caller without that permission can therefore list all images and pass each back to
+    ApplyVmImage, without being denied for the shared images.
     """
     if isinstance(request, r.ExportVmImageRequest):
         existing = state.images.get(f"{request.name}:{request.version}")
@@ -148,7 +148,7 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
 def decide_placement(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
     """Decide to change an image's placement: the settings for which nodes keep the image.
 
-    A new image needs no such command, because its record already includes the placement.
+    A new image needs no PlaceImage command, because its record is created with the placement.
     """
     old = state.images.get(record.key)
     if old is None or old.placed == record.placed:

@@ -76,7 +76,11 @@ class ImageService:
     async def apply_vm_image(
         self, ctx: CallContext, request: r.ApplyVmImageRequest
     ) -> r.ApplyVmImageReply:
-        """Bring an image record to the declared state, or reply that the content is needed."""
+        """Create, change or delete an image record so that it matches the request.
+
+        This call transfers no data. If the caller must import the image's content first, the reply
+        has `needs_content` set.
+        """
         key = f"{request.name}:{request.version}"
         if (stored_outcome := ctx.stored_outcome()) is not None:
             return _apply_reply(ctx.node_ctx, key, decode_memo(stored_outcome), True)
@@ -101,9 +105,9 @@ class ImageService:
         elif not sums.sha512:
             stored = await visible_stored_image(ctx, sums.sha256)
             if self._is_upload_forbidden(ctx, key):
-                # A policy forbids the caller to upload this image, so act as if the content were
-                # missing. The caller must then import the content, and that call is authorized
-                # separately.
+                # Creating an image from stored content has the same effect as uploading it, which a
+                # policy forbids this caller. So reply with `needs_content`. The caller then has to
+                # use an import RPC, such as FetchVmImage, and pass that RPC's authorization.
                 stored = None
         before = "" if old is None else views.image_yaml(old)
         if stored is None:

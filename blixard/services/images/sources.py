@@ -153,7 +153,7 @@ def _file_name(request: SourceRequest) -> str:
 
 
 CHECKSUM = Rule(_max_length(checksums.TEXT_BYTES_MAX).check, {"pattern": "^$|[0-9A-Fa-f]{64}|://"})
-"""Checks only the length. `check_import` parses the text together with the other fields."""
+"""The rule for a checksum field. It checks only the length; `check_import` parses the value."""
 CREDENTIAL_RULES = {
     "username": _max_length(SECRET_BYTES_MAX),
     "password": _max_length(SECRET_BYTES_MAX),

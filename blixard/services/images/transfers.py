@@ -2,8 +2,8 @@
 
 Each node knows only its own incoming transfers, so a list is collected from all nodes.
 
-The list also includes pending transfers, which a node needs but has not started. The cluster state
-determines which transfers are pending, and why.
+The list also includes pending transfers, where a node needs an image but has not started to fetch
+it. Pending transfers, and the reason for each, are computed from the cluster state.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _ENDED = {TransferPhase.DONE, TransferPhase.FAILED, TransferPhase.CANCELLED}
 async def list_image_transfers(
     ctx: CallContext, request: r.ListImageTransfersRequest
 ) -> r.ImageTransfersReply:
-    """List the transfers that the caller can see, querying each node for its own."""
+    """List the transfers that the caller can see, by querying the receiving nodes."""
     return await _TransferQuery(ctx.node_ctx, request).poll()
 
 
@@ -58,8 +58,8 @@ async def watch_image_transfers(
     while True:
         reply = await query.poll()
         failed = failed_transfers(reply)
-        # Only a new failure ends the watch. Failures from before this call are ignored, because
-        # those transfers will be retried.
+        # With `until_done`, a new failure also ends the watch. Failures from before this call are
+        # ignored, because those transfers will be retried.
         earlier_failures = failed if earlier_failures is None else earlier_failures
         is_any_needed = any(transfer.reason for transfer in reply.transfers)
         is_done = (
@@ -170,7 +170,7 @@ class _TransferQuery:
         return self._transfers_by_node
 
     async def _refresh_pending(self, state: ClusterState, nodes: list[str]) -> None:
-        """Recompute the pending transfers only if their inputs changed, because that is costly."""
+        """Recompute the pending transfers, which is costly, only if their inputs changed."""
         tables = (state.images, state.nodes, state.launches, state.image_rules)
         if self._tables and all(a is b for a, b in zip(tables, self._tables, strict=True)):
             return

@@ -119,7 +119,10 @@ def adopt_vm(
 def _spec_with_overrides(
     machine: Machine, domain_spec: VmSpec, request: r.AdoptVmRequest
 ) -> VmSpec:
-    """Return the domain's spec with the caller's overrides. The caller's volumes are appended."""
+    """Return the domain's spec with the caller's overrides.
+
+    Disks in the request are added to the domain's disks, and do not replace them.
+    """
     given = given_fields(request.spec, request.update_mask)
     spec = conversion.with_overrides(
         domain_spec, {name: getattr(request.spec, name) for name in given}
@@ -135,8 +138,8 @@ async def _read_boot_state(
     node_ctx: NodeContext, domain: ForeignDomain, machine: Machine, spec: VmSpec
 ) -> BootState:
     variables = tpm = b""
-    # Do not copy the UEFI variables if only the new VM has Secure Boot. The domain's variables
-    # contain no Secure Boot keys. With those variables, the new VM's firmware would accept any boot
+    # Do not copy the UEFI variables if the new VM has Secure Boot but the domain does not. Such a
+    # domain's variables contain no Secure Boot keys, so the new VM's firmware would accept any boot
     # loader.
     if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
         variables = await in_thread(partial(nvram_tpm.read, Path(machine.variables.file)))
@@ -172,8 +175,9 @@ async def _copy_disks(
     async with scratch_file(node_ctx) as file:
         root = file.fileno()
         declared = (await copy_disk(0, root)).value
-        # Copy all disks back to back, before the slow import of the root disk. Between two copies,
-        # someone could start the domain and change its disks, so these gaps must be short.
+        # Copy all disks back to back, before the slow import of the first disk into the image
+        # store. Between two copies, someone could start the domain and change its disks, so these
+        # gaps must be short.
         for disk_index, name in enumerate(volumes, 1):
             async with extra_disks.create_volume(name) as fd:
                 await copy_disk(disk_index, fd)

@@ -53,8 +53,8 @@ def import_vm(
         ):
             if description is None:
                 return await _import_archive(ctx, request, reader, extra_disks)
-            # Request a cleanup of the image store for when this import ends. Disks other than the
-            # root disk are stored there temporarily and get no image record.
+            # Disks other than the root disk pass through the image store but get no image record.
+            # `on_record_deleted` schedules a cleanup, which removes such files after the import.
             await import_tracker.on_record_deleted()
             return await import_foreign_vm(ctx, request, description, reader, extra_disks)
 

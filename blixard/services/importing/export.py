@@ -151,7 +151,7 @@ async def _archive_parts(
 async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState:
     """Return the UEFI variables and the TPM state.
 
-    The result is empty while the cluster has nodes of a version that cannot import them.
+    The result is empty while any node runs a Blixard version that cannot import this data.
     """
     spec = record.spec
     if node_ctx.state.level < HARDWARE_LEVEL:
@@ -167,9 +167,9 @@ async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState
 def _archive_head(
     record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
 ) -> bytes:
-    # Leave out IP addresses and port forwards, which are specific to this cluster. `stored_spec`
-    # writes the rest in a form that older Blixard versions can read, unless the spec uses newer
-    # features.
+    # Leave out IP addresses and port forwards, which are specific to this cluster. If the spec uses
+    # only features that older Blixard versions have, `stored_spec` returns it in a form that those
+    # versions can read.
     nics = tuple(
         replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
     )

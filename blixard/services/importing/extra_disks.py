@@ -90,7 +90,8 @@ class ExtraDisks:
     ) -> Outcome:
         """Put the files in place, and then commit the command that creates the VM.
 
-        The files are removed again if it is certain that this command did not create the VM.
+        If the command did not create the VM, the files are removed again. If the command's outcome
+        is unknown, the files are kept.
         """
         try:
             with storage_errors(self._node_ctx.files.vms, f"store the files of {spec.name}"):

@@ -2,9 +2,9 @@
 
 The archive contains a description: an OVF, a Proxmox configuration or libvirt domain XML. The
 description refers to other files, which follow it in any order. Normally these files have their
-original names. If the Blixard client built the archive, each file is named after its index in the
-description (see `blixard.foreign_vms.upload`). Every checksum in an OVF manifest (the .mf file) is
-verified, wherever the manifest is in the archive.
+original names. If the Blixard client built the archive, each file's name is a number: the file's
+position among the files that the description refers to (see `blixard.foreign_vms.upload`). Every
+checksum in an OVF manifest (the .mf file) is verified, wherever the manifest is in the archive.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ class _ArchiveFiles:
     async def read_all(self, *, dry_run: bool) -> None:
         """Read the archive to its end.
 
-        :raises BlixardError: unless it is complete and intact.
+        :raises BlixardError: if the archive is incomplete or damaged.
         """
         while (member := await self._reader.next_member()) is not None:
             path, size = member

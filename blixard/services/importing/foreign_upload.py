@@ -29,7 +29,10 @@ from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.spool import Spool, open_spool
 
 _PREFIX_BYTES = 64 << 10
-"""How many leading bytes are searched for the first file, past directory and metadata entries."""
+"""How many leading bytes of a tar archive are searched for its first regular file.
+
+Directory and metadata entries can precede that file.
+"""
 _PACKED_FORMATS = containers.COMPRESSED | {SourceFormat.ZIP}
 
 
@@ -83,7 +86,7 @@ def _is_export(start: bytes) -> bool:
 
     Unrecognized content also counts as such an archive, so that `ArchiveReader` reports the error.
 
-    :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
+    :raises BlixardError: INVALID_ARGUMENT if the body is a bare disk or a bare description.
     """
     if (name := tar_headers.first_member_name(start)) is not None:
         return name in {vm_archive.SUMS, vm_archive.MANIFEST}

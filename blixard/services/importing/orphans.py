@@ -1,7 +1,7 @@
 """Finds orphans: VMs and volumes that exist on this node but have no record in the cluster.
 
-Orphans appear when a node is removed together with its VMs and later rejoins. The orphans' domains,
-disks and backing images are kept until an operator adopts or discards them.
+Orphans appear when a node rejoins the cluster after a removal that deleted its VMs' records. The
+orphans' domains, disks and backing images are kept until an operator adopts or discards them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from blixard.model.foreign import ForeignDomain
 from blixard.services.base.node_context import NodeContext
 
 VOLUME_PREFIX = "volume-"
-"""Orphaned volumes are listed among libvirt domains, under this prefix and their UUID."""
+"""ListForeignDomains also lists orphaned volumes. Each is named this prefix plus its UUID."""
 
 
 def orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:

@@ -38,7 +38,8 @@ class VmRegistration:
 
     :param spec: the complete spec, except for the image.
     :param volumes: the names of the imported volumes, which must not exist yet.
-    :param original_nics: the NICs for which the VM's cloud-init network-config was written.
+    :param original_nics: the NICs for which the VM's cloud-init network-config was written. Their
+        MAC addresses in that config are replaced with those of the new NICs.
     :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
@@ -68,13 +69,13 @@ class VmRegistration:
         ctx.authorize_new_vm(spec)
 
     def check(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> None:
-        """Raise any BlixardError that is detectable before gigabytes are transferred."""
+        """Raise any BlixardError that can be detected before the disks are transferred."""
         self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
 
     def preview(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> Vm:
         """Return the VM as it would be created, without the details that depend on its disk.
 
-        :raises BlixardError: if rejected.
+        :raises BlixardError: if the cluster would reject the VM.
         """
         state = self._ctx.dry_run(
             self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
@@ -89,7 +90,7 @@ class VmRegistration:
     async def commit(self, stored: StoredImage, extra_disks: ExtraDisks) -> Outcome:
         """Create the VM on a newly stored image.
 
-        :raises BlixardError: if that is rejected.
+        :raises BlixardError: if the cluster rejects the VM.
         """
         ctx = self._ctx
 
@@ -167,7 +168,7 @@ def _placeholder_image(disk_bytes: int) -> StoredImage:
 
 
 def _plan_placement(state: ClusterState, desired: DesiredVm, *, must_be_local: bool) -> VmPlan:
-    """Place the VM on this node, which has its disk, or elsewhere if this node cannot run it.
+    """Place the VM on this node, which has the root disk. If that fails, try the other nodes.
 
     :param must_be_local: the VM has files that other nodes cannot fetch, so it must stay on this
         node.

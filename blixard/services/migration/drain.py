@@ -1,8 +1,8 @@
 """Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster.
 
-Draining, migrating back and rebalancing each run as a batch: one operation that migrates several
-VMs. Before a batch is planned, each VM is measured: the VM's node reports the VM's disk usage, and
-whether the VM can migrate live.
+Migrating back returns VMs to a node, typically after the node was drained. Draining, migrating back
+and rebalancing each run as a batch: one operation that migrates several VMs. Before a batch is
+planned, each VM is measured: its node reports the disk usage, and whether the VM can migrate live.
 """
 
 from __future__ import annotations
@@ -144,7 +144,7 @@ async def _begin_batch(
     select_vms: VmSelector,
     plan: Callable[[ClusterState, BatchOptions], BatchPlan],
 ) -> r.PlanReply:
-    """Start a multi-VM operation unless it is already running. A dry run proposes nothing.
+    """Start a batch unless an equivalent batch is running. A dry run changes nothing.
 
     :param is_same_operation: returns whether an operation is equivalent to the requested operation.
     :param select_vms: returns the VMs that may have to migrate, which are measured first.

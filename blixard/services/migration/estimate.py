@@ -1,7 +1,7 @@
 """Checks that a migration is feasible, and estimates its size and duration from a measurement.
 
-The VM's node takes the measurement. It consists of the VM's disk usage and, if the VM cannot
-migrate live, the reason.
+The measurement comes from the VM's node. It gives the VM's disk usage, and any reason why the VM
+cannot migrate live.
 """
 
 from __future__ import annotations
@@ -69,8 +69,9 @@ async def measure_for_migration(
 async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
     """Measure a VM for a multi-VM plan. Return None if its node does not respond.
 
-    A multi-VM plan, such as a drain, never migrates a running guest offline. So `why_not_live` also
-    tells the operator how to migrate the VM by hand.
+    A multi-VM plan, such as a drain, never falls back from live to offline migration. If the VM
+    cannot migrate live, the result's `why_not_live` therefore also tells the operator how to
+    migrate the VM by hand.
     """
     try:
         measurement = await _request_measurement(node_ctx, vm)
@@ -127,7 +128,8 @@ def with_estimate(
 ) -> tuple[OperationRecord, int]:
     """Return the migration with estimates filled in, and its estimated duration in seconds.
 
-    The migration gets an estimated size and rate, and notes. Unknown values are 0.
+    The estimates are the size and the transfer rate, or 0 where unknown. Notes are added about
+    images that the target must fetch.
 
     :param measurement: the result of `measure_for_migration`.
     """

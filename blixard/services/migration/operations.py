@@ -213,7 +213,7 @@ async def admit_migration(
 async def probe_migration(
     ctx: CallContext, request: r.ProbeMigrationRequest
 ) -> r.ProbeMigrationReply:
-    """Open the native TLS migration ports briefly, so that the caller can test the connection."""
+    """Briefly open the ports for QEMU's TLS migration, so that the calling node can test them."""
     migrations = ctx.node_ctx.guest_ports().migrations
     return r.ProbeMigrationReply(offer=migrations.answer_probe(ctx.call.entry_node))
 

@@ -22,7 +22,10 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.pools import disks
 
 EXAMINE_SECONDS = 8.0
-"""How long SetPool waits for the nodes to check the pool, so that the next call can use it."""
+"""How long SetPool waits for the nodes to check the pool.
+
+A node cannot use the pool before that check, so the wait lets the client use the pool at once.
+"""
 
 
 async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
@@ -91,8 +94,8 @@ async def _change(
 async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
     pending, new = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}, ctx.node_ctx.state.pools.get(name)
     if old and new and new.spec.plain_directory and not old.spec.plain_directory:
-        # The pool's path no longer has to be a mount point. The nodes' existing problem reports
-        # predate that change, so wait for new reports.
+        # This call turned on `plain_directory`, so the pool's path no longer has to be a mount
+        # point. The nodes' existing problem reports predate that change, so wait for new reports.
         pending.update(report.problem for report in old.reports.values() if report.problem)
     with suppress(TimeoutError):
         async with asyncio.timeout(EXAMINE_SECONDS):

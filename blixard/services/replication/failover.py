@@ -70,17 +70,17 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             field="name",
         )
 
-    # A guest that shut itself down stays off after the failover. Check for such a shutdown now.
-    # Further down, this function powers the guest off if its node is reachable, and a later check
-    # could mistake that power-off for the guest's own shutdown.
+    # A guest that shut itself down stays off after the failover. If the node is reachable but has
+    # lost a disk, this function powers the guest off below. That power-off could be mistaken for
+    # the guest's own shutdown, so check for such a shutdown first.
     stays_off = has_shut_itself_down(node_ctx.state, vm) if disk_loss else None
     backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
     def plan(state: ClusterState) -> FailoverPlan:
         current = state.vms.get(vm.uuid)
-        # Fail if the VM has changed since the call began. `host_is_off` refers only to the host
-        # that had the VM then, and a reported disk loss refers only to the disks that the VM had
-        # then.
+        # Fail if the VM has changed since the call began. The caller's `host_is_off` confirmation
+        # and the node's report of a disk loss apply only to the host and the disks that the VM had
+        # at that time.
         same = current is not None and current.permit_epoch == vm.permit_epoch
         if current is None or not same or (disk_loss and current.revision != vm.revision):
             raise BlixardError(
@@ -249,14 +249,16 @@ async def _check_local_disks(
             Code.CONFLICT,
             f"VM {vm.name} changed during the failover request: check its status and try again",
         )
-    # A failover to this node is still in progress, so no guest has run here.
+    # If an earlier failover to this node has not completed, no guest has run here, so there is
+    # nothing to power off. The disks count as lost only if that failover has failed.
     if vm.recovering:
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
     find_missing = partial(_missing_disks, dict(_disk_files(node_ctx, vm)))
     if (missing := await in_thread(find_missing)) and request.end_guest:
         await node_ctx.guest_ports().power_off(vm.uuid)
-        # Check again, because the control loop may have been creating the file.
+        # The VM's control loop may have been creating the missing file. `power_off` has waited for
+        # the loop's current step, so check again.
         missing = await in_thread(find_missing)
     if not missing:
         return r.CheckVmDisksReply(

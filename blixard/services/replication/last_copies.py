@@ -52,9 +52,10 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
 def check_before_leaving(state: ClusterState, node: str) -> None:
     """Check that the node can leave its cluster. Leaving deletes the node's replicas.
 
-    The cluster checks a node's replicas before it removes the node. Once the node has applied that
-    removal from the log, its state lists no replicas. If the state still lists replicas, the node
-    cannot tell whether the cluster checked them, or whether the cluster still exists.
+    Normally the cluster has already run `check_before_removal` and removed the node. If the node
+    has applied that removal from the Raft log, its state lists no replicas, and this check passes.
+    Otherwise the node cannot tell whether the original disks were checked, or even whether the
+    cluster still exists.
 
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """

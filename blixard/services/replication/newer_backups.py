@@ -24,7 +24,10 @@ A store may have failed together with the VM's host, and must not delay the fail
 
 
 async def newest_backup(node_ctx: NodeContext, vm: VmRecord) -> VmBackup | None:
-    """Return this cluster's newest backup of the VM, from the local stores that respond in time."""
+    """Return the newest backup that this cluster took of the VM.
+
+    The search covers the backup stores that are configured on this node and respond in time.
+    """
     backups: list[VmBackup] = []
 
     async def search_store(store: str) -> None:

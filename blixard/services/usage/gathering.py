@@ -68,8 +68,8 @@ class Gatherer:
 
     def _shared_call(self, node_ctx: NodeContext, node: str, request: Value) -> asyncio.Task[Any]:
         if (call := self._answers.get((node, request))) is None:
-            # `on_failure` ignores the exception, because `Gatherer.gather` raises it to each
-            # caller.
+            # `on_failure` can ignore an exception in the task, because `Gatherer.gather` raises
+            # that exception to each caller.
             work = _call_peer(node_ctx, node, request)
             call = spawn(work, name=f"usage of {node}", on_failure=lambda error: None)
             self._answers[node, request] = call

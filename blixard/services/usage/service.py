@@ -1,4 +1,4 @@
-"""Implements GetUsage and ListUsage, which join the answers of the nodes."""
+"""Implements GetUsage and ListUsage, which merge the replies of the nodes."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class UsageService:
         tenants = ctx.call.principal.tenants
         requests = _requests_by_node(ctx.node_ctx.state, request, tenants)
         replies, missing_nodes = await self._gatherer.gather(ctx, requests, list_local_usage)
-        # Filter the VMs again, because a node's answer can be some seconds old. Meanwhile, a VM may
+        # Filter the VMs again, because a cached reply can be some seconds old. Meanwhile, a VM may
         # have moved to another node or tenant.
         state, answered = ctx.node_ctx.state, [vm for reply in replies for vm in reply.vms]
         vms = [vm for vm in answered if _is_current(state, vm, request.tenant)]

@@ -17,13 +17,14 @@ WAIT_SECONDS_MAX = DAY_SECONDS
 DOMAIN_MAX = 255
 OPERATION_ID_MAX = 32
 SIZE_MAX = 2**63 - 1
-"""The maximum for sizes and offsets, because OpenAPI has no unsigned integers."""
+"""The maximum size or offset. It is the int64 limit, because OpenAPI has no unsigned integers."""
 
 
 def required(missing: str, rule: Rule = NO_RULE, **minimum_keywords: int) -> Rule:
-    """Return the rule for a required field. `missing` describes the expected value.
+    """Return the rule for a required field.
 
-    :param minimum_keywords: the JSON Schema keyword that requires a non-empty string or list.
+    :param missing: describes the expected value, in the error for an empty field.
+    :param minimum_keywords: `minLength=1` or `minItems=1`, to add to the field's JSON Schema.
     """
 
     def check(value: Any, field: str) -> None:

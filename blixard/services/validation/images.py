@@ -26,9 +26,10 @@ _URL_PASSWORD = re.compile(r"://[^/\s:@]*:[^/\s@]+@")
 
 
 def check_metadata(given: Mapping[str, str]) -> None:
-    """Validate image metadata, which every caller who can see the image can read.
+    """Validate image metadata.
 
-    :raises BlixardError: INVALID_ARGUMENT, including for values that look like secrets.
+    :raises BlixardError: INVALID_ARGUMENT. Values that look like secrets are rejected too, because
+        anyone who can see the image can read its metadata.
     """
     v.string_map(given, "metadata", entries=METADATA_ENTRIES_MAX)
     size = sum(len(key.encode()) + len(value.encode()) for key, value in given.items())

@@ -58,7 +58,7 @@ def _check_token(value: str, field: str) -> None:
 
 
 def check_enter_cluster(request: EnterClusterRequest) -> None:
-    """Require an address, unless the enrolment token names a relay."""
+    """Require a node address, unless the enrolment token names a relay server to join through."""
     if not request.addresses and not enrolment.parse(request.enrolment_token).relays:
         raise invalid("addresses", f"give 1 to {ADDRESSES_MAX} node addresses as HOST:PORT")
 

@@ -98,7 +98,7 @@ def merge_spec(
 
 
 def _validate_combination(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
-    """Require exactly one way to select VMs and one way to give times.
+    """Require exactly one way to select VMs, and either an interval or times of day.
 
     Return the spec, with the time zone set to UTC if it has none.
     """

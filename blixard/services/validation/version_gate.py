@@ -3,8 +3,8 @@
 During a rolling upgrade, an upgraded node may forward a call to an older leader, which would
 silently ignore unknown fields. The forwarding node therefore checks the request against the
 cluster's feature level. A feature level is a number that increases when a release adds features,
-and the cluster's level is the highest that all nodes support. An upgraded leader rejects the same
-requests with the same message.
+and the cluster's level is the highest that all nodes support. A leader that is already upgraded
+rejects these requests with the same message as the forwarding node.
 """
 
 from __future__ import annotations
@@ -59,7 +59,10 @@ def check_levels(state: ClusterState, request: Value, method_level: int) -> None
 
 
 def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]]:
-    """Yield each version-gated field of a call ('' for the method) with its feature level."""
+    """Yield (field name, required feature level) for each newer field that the request uses.
+
+    If the method itself requires a level, that level is yielded with the field name ''.
+    """
     if method_level:
         yield "", method_level
     for name, level in _FIELD_LEVELS.items():

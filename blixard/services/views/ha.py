@@ -16,9 +16,10 @@ from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
 
 _TIMINGS = HaTimings()
-"""The default timings.
+"""The default timings of high availability.
 
-The defaults suffice, because views use only the limit on failovers, which is not configurable.
+The configured timings are not needed here. Views read only the limit on how often a VM may fail
+over, and that limit is not configurable.
 """
 _NO_QUORUM = "the cluster would have no quorum without the VM's host"
 
@@ -31,8 +32,8 @@ def cluster_blocker(state: ClusterState) -> str:
 def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
     """Return a VM's high availability status, or None if high availability is off for the VM.
 
-    The status ignores all other VMs. `host_loss` also considers the VMs that compete with this VM
-    for capacity.
+    The failover target is chosen as if only this VM failed over. In contrast, `host_loss` considers
+    all VMs of the host, which compete for capacity on the other nodes.
     """
     if vm.spec.ha is not HaMode.RESTART or vm.deleting:
         return None
@@ -92,9 +93,9 @@ def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
     lease = state.leases.get(node)
     if not _has_failed(state, node):
         return now_ms
-    # Use the last lease renewal as the time of the failure only if the node has VMs that may fail
-    # over automatically (`armed_by_node`). Other nodes do not renew their leases, so their last
-    # renewal may be much older than the failure.
+    # A node keeps renewing its lease only while it has VMs that may fail over automatically
+    # (`armed_by_node`). For such a node, the last renewal marks the time of the failure. For any
+    # other node, the last renewal may be much older than the failure.
     return (
         lease.renewed_at_ms
         if lease and node in state.armed_by_node

@@ -82,8 +82,9 @@ def _replica_use(record: OperationRecord) -> ReplicaUse | None:
 def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:
     """Return whether a migration uses QEMU's native TLS or a tunnel through the daemons.
 
-    A cluster with older nodes cannot record that choice. Without a recorded choice, the result is
-    the tunnel if the state rules out native TLS, and otherwise None.
+    The record may lack that choice, for example while some nodes run an older version. In that
+    case, return the tunnel if the cluster state rules out native TLS. Otherwise the path is
+    unknown, so return None.
     """
     if record.data_path is not UNSET:
         return record.data_path
@@ -92,9 +93,10 @@ def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice |
 
 
 def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:
-    """Return the view of a step.
+    """Return the view of one VM's step in a multi-VM operation.
 
-    The size comes from the step's migration if it is known, and otherwise from the plan's estimate.
+    The size is the total that the step's migration reports. Until the migration has a total, the
+    size is the plan's estimate.
     """
     size_bytes = _step_progress(step, state).bytes_total or step.bytes
     return OperationStep(
@@ -117,7 +119,7 @@ def _step_progress(step: StepRecord, state: ClusterState) -> Progress:
 def _combined_progress(
     records: Iterable[StepRecord], steps: Iterable[OperationStep], state: ClusterState
 ) -> Progress:
-    """Return the combined progress of all migrations. The downtime is the maximum."""
+    """Return the combined progress of all migrations. The downtime is the longest of any VM."""
     done = total = rate = downtime = 0
     for record, step in zip(records, steps, strict=True):
         progress = _step_progress(record, state)

@@ -44,7 +44,7 @@ _OMITTED_VALUES = {name: BY_NAME[name].default for name in (*hardware.FIELDS, *q
     name: getattr(_EMPTY, name)
     for name in (*ha.FIELDS, "image_streaming", "pool", *io_limits.FIELDS)
 }
-"""A diff omits each of these fields while the field has this value."""
+"""Maps field names to default values. The YAML omits a listed field that has its default."""
 _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
 
 
@@ -176,7 +176,7 @@ def vm_yaml(declared: DeclaredVm | None) -> str:
 
 @cache
 def _empty_entries() -> dict[str, str]:
-    """Return the entries of an empty spec, cached because most fields have their default."""
+    """Return the YAML entries of an empty spec. Most fields of a VM reuse these cached entries."""
     return {name: _spec_entry(name, getattr(_EMPTY, name)) for name in BY_NAME}
 
 

@@ -1,4 +1,4 @@
-"""Builds the short views of VMs and of the cluster that Watch streams. Does no I/O."""
+"""Builds the summaries of VMs and of the cluster that the Watch RPC sends. Does no I/O."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
-    """Return the short view of a VM.
+    """Return the summary of a VM.
 
-    The view contains no elapsed times, because they would change every second.
+    The summary contains no elapsed times, because they would change every second.
     """
     spec, status = record.spec, records.status(record, state)
     return r.VmSummary(
@@ -54,9 +54,9 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
 def is_volatile(record: VmRecord) -> bool:
     """Return whether a VM's summary can change with time, or with any part of the state.
 
-    The summary of any other VM depends only on the VM's record, on whether its node is reachable or
-    cordoned, and on the disks that its failovers have left behind. Keep this function in step with
-    `records.status`.
+    If the result is False, the summary depends only on the VM's record, on whether its node is
+    reachable or cordoned, and on the disks that its failovers have left behind. Update this
+    function when `records.status` gets a new input.
     """
     spec = record.spec
     return bool(
@@ -70,7 +70,7 @@ def is_volatile(record: VmRecord) -> bool:
 
 
 def cluster_summary(state: ClusterState, leader: str) -> r.ClusterSummary:
-    """Return the short view of the cluster."""
+    """Return the summary of the cluster."""
     return r.ClusterSummary(
         cluster_id=state.cluster_id,
         leader=leader,

@@ -36,7 +36,8 @@ from blixard.services.vm.warnings import with_guest_warnings, with_guest_warning
 STOP_SECONDS_MAX = DAY_SECONDS
 CONSOLE_TEXT_MAX = 1024
 _NEW_OWNER = {"new_tenant": optional(TENANT)}
-# The spec has no rule here, because `update_mask` determines which of its fields are validated.
+# Each RPC's `check` function validates `spec`, because the spec fields to validate depend on
+# `update_mask`.
 _SPEC = {
     "spec": NO_RULE._replace(required=True),
     "update_mask": Rule(

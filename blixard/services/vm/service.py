@@ -267,8 +267,9 @@ class VmService:
 
         outcome = await ctx.commit(decide)
         memo = encoded_vm if outcome is None else outcome.memo
-        # If the VM's record is already gone, reply with the VM as saved in the memo, the data
-        # stored with the command's result. Results stored by version 0.3.0 have no memo.
+        # The VM's record may already be gone. In that case, reply with the copy of the VM that
+        # `decide` stored with the command's result (`memo`). Results that Blixard 0.3.0 stored have
+        # no such copy.
         if memo and _resulting_record(ctx.node_ctx, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
         return _reply(ctx.node_ctx, outcome, request.name)

@@ -18,7 +18,7 @@ from blixard.services.views import records as views
 from blixard.state.pools.disks import has_shared_disk, moving_disk
 
 QUORUM_TIMEOUT_SECONDS = 5.0
-"""How long to wait for a quorum. If the cluster has quorum, the call is rejected."""
+"""How long to probe for a quorum. StartVmAlone is allowed only if no quorum responds."""
 
 
 async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.VmReply:

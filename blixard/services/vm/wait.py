@@ -23,9 +23,9 @@ _W = WaitCondition
 
 
 def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
-    """Return the names of the conditions that a VM does not meet. CONSOLE is checked elsewhere.
+    """Return the names of the conditions that a VM does not meet. `_Waiter` checks CONSOLE.
 
-    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and waiting cannot succeed.
+    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and cannot meet the conditions.
     """
     if record.settled and record.state is VmState.FAILED and _cannot_be_met(record, conditions):
         raise BlixardError(
@@ -132,8 +132,8 @@ class _Waiter:
         """Raise if the VM's node is unreachable.
 
         An unreachable node can neither change the VM nor report the VM's state, so waiting would
-        only end in a timeout. The desired state stays recorded, and the node applies it after
-        reconnecting.
+        only end in a timeout. The error does not cancel a requested change, such as a start. The
+        node applies that change after reconnecting.
         """
         if not (outage := unreachable_reason(self._node_ctx.state, record.node)):
             return

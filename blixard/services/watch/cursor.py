@@ -1,9 +1,10 @@
 """Encodes a stream's position, and finds the changes since a position. Does no I/O.
 
-A cursor is ``INDEX.DIGEST``. INDEX is an index in the consensus log. DIGEST covers the stream's
-tenants and resource kinds. DIGEST also covers the log's content, because a cluster that is restored
-from a backup reuses indexes for different entries. A cursor need not be secret, because a forged
-cursor yields only rows (API views of resources) that the caller may list.
+A cursor is ``INDEX.DIGEST``. INDEX is an index in the consensus log. DIGEST is a hash of the
+stream's tenants and resource kinds, the cluster ID, and the state's timestamp at INDEX. The
+timestamp is included because a cluster that is restored from a backup reuses indexes for different
+entries. A cursor need not be secret, because a forged cursor yields only rows (API views of
+resources) that the caller may list.
 """
 
 from __future__ import annotations

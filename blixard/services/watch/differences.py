@@ -16,7 +16,7 @@ Table: TypeAlias = "HashTrieMap[str, Any]"
 
 
 def visible_vm(state: ClusterState, uuid: str) -> VmRecord | None:
-    """Return a VM, or None if the VM does not exist or belongs to a hidden tenant."""
+    """Return a VM, or None if the VM does not exist or `state` hides its tenant."""
     vm = state.vms.get(uuid)
     if vm is not None and isinstance(state, ScopedState) and vm.owner not in state.tenants:
         return None
@@ -33,7 +33,7 @@ def changed_keys(old: Table, new: Table) -> list[str]:
 
 
 def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
-    """Return the UUIDs of the VMs of all tenants whose records may differ."""
+    """Return the UUIDs of the VMs whose records may differ, including VMs of hidden tenants."""
     uuids = new.vm_writes.changed_between(old.vms, new.vms)
     return set(changed_keys(old.vms, new.vms) if uuids is None else uuids)
 

@@ -102,9 +102,10 @@ class Feed:
     async def _wait_for_change(self, index: int) -> None:
         """Wait until the log grows beyond `index`, or a heartbeat is due.
 
-        A heartbeat tells the clients that their rows are current. To a node that is partitioned
-        from the quorum, the cluster also looks idle, but such a node must not send heartbeats. The
-        node's rows may be stale, and it would not learn that a client's token was revoked.
+        A heartbeat tells the clients that their rows are current. But the log also stops growing on
+        a node that is partitioned from the quorum, so check for a quorum before each heartbeat. A
+        partitioned node's rows may be stale, and it would not learn that a client's token was
+        revoked.
         """
         consensus = self._node_ctx.consensus
         with suppress(TimeoutError):
@@ -126,8 +127,8 @@ class Feed:
 def applied_index(node_ctx: NodeContext) -> int:
     """Return the log index of the newest state.
 
-    This is the higher of two indexes. The consensus engine's index includes internal entries that
-    the state machine never sees, but the engine may update its index later than the state machine
-    does.
+    The consensus engine and the state machine each keep an applied index, and either can be behind.
+    The state machine never sees the engine's internal entries. The engine may update its index only
+    after the state machine has applied an entry.
     """
     return max(node_ctx.consensus.applied_index, node_ctx.state_machine.applied_index)

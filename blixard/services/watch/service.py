@@ -135,5 +135,5 @@ def _select_kinds(ctx: CallContext, requested: _Kinds) -> _Kinds:
 
 
 def _policy_inputs(ctx: CallContext) -> tuple[object, int]:
-    """Return what can change an authorization decision: the policies, and the hour."""
+    """Return the policies and the current hour, because a policy can depend on the time."""
     return ctx.node_ctx.state_machine.state.policies, ctx.node_ctx.now_ms() // HOUR_MS

@@ -19,13 +19,20 @@ from blixard.state.cluster import ClusterState
 
 BATCH_ROWS = 500
 BATCH_BYTES = 256 * 1024
-"""The JSON size of rows at which a new message starts. gRPC clients accept 4 MiB by default."""
+"""A message is full once its rows reach this size as JSON.
+
+This keeps messages well below the 4 MiB that gRPC clients accept by default.
+"""
 
 _SORT_KEYS = {WatchKind.OPERATIONS: "created_at_ms", WatchKind.CLUSTER: "cluster_id"}
 
 
 class Changes(NamedTuple):
-    """The keys of the rows to send or to remove, and the names for `WatchReply.changed`."""
+    """The keys of the rows to send or to remove.
+
+    `topics` names other parts of the state that changed, such as "tokens". The names are sent in
+    `WatchReply.changed`.
+    """
 
     keys: Mapping[WatchKind, Sequence[str]]
     topics: tuple[str, ...] = ()

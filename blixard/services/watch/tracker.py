@@ -66,9 +66,10 @@ class Tracker:
         return self._urgent_count > 0
 
     def update(self, state: ClusterState, index: int, leader: str) -> Iterator[Snapshot]:
-        """Bring the rows up to `state`. Yield a snapshot after each slice of the work.
+        """Bring the rows up to `state`. Yield a snapshot of the rows after each time slice.
 
-        The last snapshot is complete. The iterator must be exhausted before the next update.
+        Only the last snapshot has all rows updated. The iterator must be exhausted before the next
+        update.
         """
         old, self._state, self._index = self._state, state, index
         written = self._count_references(old) if _SHOW_VMS & self._rows.keys() else set()
@@ -151,8 +152,8 @@ class Tracker:
                 due.append(vm)
         not_due = len(self._volatile)
         for vm in sorted(due, key=lambda vm: vm.name):
-            # If a VM's record was written, send the VM's row even if the row is unchanged, so that
-            # a client knows when to read the complete VM again.
+            # If a VM's record was written, send the VM's row even if the row is unchanged, because
+            # the row is only a summary. The client then knows to fetch the complete VM again.
             self._put_vm(vm, always=vm.uuid in written)
             yield
         yield from self._sweep_volatile_vms(not_due)

@@ -15,7 +15,7 @@ from blixard.state.indexes.volumes import held_volumes
 
 
 class VmReferences:
-    """The references of the visible VMs.
+    """The nodes, images and volumes that the VMs visible to a Watch stream refer to.
 
     `changed_nodes`, `changed_contents` (by SHA-256) and `changed_volumes` hold the nodes, images
     and volumes that `replace` has affected since the last `clear_changes`.
@@ -45,7 +45,7 @@ class VmReferences:
             changed.clear()
 
     def image_users(self, image: ImageRecord, state: ClusterState) -> int:
-        """Return `Image.used_by`.
+        """Return the number of VMs that use the image, for `Image.used_by`.
 
         If several images have the same content, count only the VMs that refer to this image by
         name.
