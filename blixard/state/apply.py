@@ -1,11 +1,11 @@
 """`apply(state, command)`: the only way the replicated state changes. Pure and deterministic.
 
-The state may have changed since the proposer made its decision, so `apply` checks the decision
-again. A decision based on an old revision gets CONFLICT, and the proposer decides again. The rules
-of feature level 1 never change; new rules require a new feature level.
+A node, the proposer, builds a command from the state and submits it to the log. The state may
+change before the command is applied, so `apply` checks the command again. A command based on an old
+revision of a record gets CONFLICT, and the proposer builds a new command.
 
-The proposer is the node that submitted a command to the log. A feature level is a version of the
-log's commands and rules. A level becomes active once every node supports it.
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it. The rules of an existing level never change; new rules require a new level.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NOT_A_MEMBER = Outcome(
 )
 """The outcome of a command from a node that was removed from the cluster.
 
-This outcome is not stored, so that another node can retry the request.
+This outcome is not stored, so that the client can retry the request on another node.
 """
 
 

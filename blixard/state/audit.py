@@ -23,8 +23,8 @@ def describe(
     """Return the audit record of a command, or None if the command is not audited.
 
     A node's reports about its guests and the leader's reports about nodes are not audited. Neither
-    is a repeat of a request that was already applied. A conflict is not audited because the
-    proposer retries under the same request ID.
+    is a repeat of a request that was already applied. A command that fails with CONFLICT is not
+    audited, because the proposing node retries under the same request ID and that retry is audited.
     """
     body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
     audit_resource, audit_fields = (

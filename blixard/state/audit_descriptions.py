@@ -180,7 +180,7 @@ def session_fields(
 ) -> tuple[str, ...]:
     """Return the session's tenants.
 
-    The fields make the audit record visible to tokens that may read those tenants' audit records.
+    Listing a tenant makes the audit record visible to callers who may read that tenant's audit log.
     """
     session = before.tokens.get(body.id)
     return () if session is None else _token_tenant_fields(session)
@@ -230,7 +230,7 @@ def admit_member_fields(
 def change_member_fields(
     before: ClusterState, command: c.Command, body: c.ChangeMember
 ) -> tuple[str, ...]:
-    """Return the new role, and markers if the address or the paths changed."""
+    """Return the new role, and markers if the address or `paths` (peer ID and relays) changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
     address = () if body.address is None else ("address",)
     return (*role, *address, *(() if body.paths is UNSET else ("paths",)))
@@ -276,7 +276,8 @@ def platform_fields(
 def operation_resource(before: ClusterState, body: Any) -> str:
     """Return the resource name of an operation's VM, or '' if the command is not audited.
 
-    A progress report is audited only if it gives the VM to the target or ends the operation.
+    An `AdvanceOperation` command is audited only if it transfers the VM to the migration's target
+    node or ends the operation.
     """
     operation = before.operations.get(body.id)
     if isinstance(body, c.AdvanceOperation):
@@ -290,7 +291,7 @@ def operation_resource(before: ClusterState, body: Any) -> str:
 def begin_migration_fields(
     before: ClusterState, command: c.Command, body: c.BeginMigration
 ) -> tuple[str, ...]:
-    """Return the migration's ID, source, target and method."""
+    """Return the migration's ID, source, target and type (such as live)."""
     record = body.operation
     return (
         f"operation={record.id}",
@@ -341,7 +342,7 @@ def cordon_fields(before: ClusterState, command: c.Command, body: c.CordonNode) 
 def uncordon_fields(
     before: ClusterState, command: c.Command, body: c.UncordonNode
 ) -> tuple[str, ...]:
-    """Mark an uncordon and return the VMs that start as a result."""
+    """Mark an uncordon, and return the VMs that a drain had shut down and that now restart."""
     cordon = before.cordons.get(body.node)
     stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
     names = sorted(before.vms[uuid].name for uuid in stopped if uuid in before.vms)
@@ -388,7 +389,10 @@ def advance_plan_fields(
 
 
 def _power_step(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
-    """Return the step that begins to start or stop a VM. The leader begins one at a time."""
+    """Return the step with which this command starts or stops a VM, or None.
+
+    The leader begins at most one such step per command.
+    """
     record = before.operations.get(body.id)
     old = () if record is None or record.plan is UNSET else record.plan.steps
     for index, step in body.steps.items():
@@ -401,7 +405,8 @@ def _power_step(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
 def resource_owner(before: ClusterState, command: c.Command, resource: str) -> str:
     """Return the tenant that owns the resource, or '' for a cluster-wide resource.
 
-    For a transfer between tenants this is the previous owner. A field names the new owner.
+    For a transfer between tenants this is the previous owner. The audit record's `tenant=` field
+    names the new owner.
     """
     match body := command.body:
         case c.CreateVm() | c.ImportVm():

@@ -53,21 +53,23 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """All tables of the replicated state.
 
     `clock_ms` is the time of the newest command. It goes backwards only if a command's time is
-    earlier than `clock_ms` by more than the allowed clock skew. Before CLOCKS_LEVEL it was the
-    greatest time seen and never went backwards.
+    earlier than `clock_ms` by more than the allowed clock skew. Below the feature level
+    CLOCKS_LEVEL, `clock_ms` is the greatest time seen and never goes backwards.
 
     `age_ms`, the age of the state, counts the milliseconds since the feature level CLOCKS_LEVEL was
     activated. The nodes measure that time on their monotonic clocks. The age never exceeds the time
-    that has really passed. Stored request results are evicted over time. `forgotten_age_ms` is the
-    value that `age_ms` had when the last evicted result was recorded.
+    that has really passed.
 
-    `evicted_ms` is an upper bound on the timestamps of the results that were evicted before
-    CLOCKS_LEVEL, or 0 if there were none. The field is UNSET if the log contains only commands of
-    level 1.
+    `results` stores the result of each request, so that a retry gets the same result. Old results
+    are evicted, and two fields record how far eviction has advanced:
 
-    :mod:`blixard.state.tables.vms` maintains `vm_writes`, a history of the latest VM writes that
-    snapshots omit. That module also maintains these indexes, which are rebuilt when a snapshot is
-    loaded:
+    - `forgotten_age_ms`: the `age_ms` at which the most recently evicted result had been stored.
+    - `evicted_ms`: an upper bound on the timestamps of the results that were evicted before
+      CLOCKS_LEVEL, or 0 if there were none. UNSET if the log contains only commands of level 1.
+
+    :mod:`blixard.state.tables.vms` maintains `vm_writes`, a history of the latest changes to VM
+    records. Snapshots omit this history. That module also maintains these indexes, which are
+    rebuilt when a snapshot is loaded:
 
     - `vm_names`: the UUID of each VM by name.
     - `vms_by_node`: the UUIDs of each node's VMs.
@@ -82,10 +84,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `groups`: see :mod:`blixard.state.indexes.affinity_groups`.
 
     `level` is the active feature level, in which commands are written. `members` is the desired
-    Raft membership, by name. In a log from a version without membership, `members` is empty until
-    the single node of that cluster has added itself. `removed_members` holds the IDs of former
-    members, which are refused permanently. `wrong_clocks` holds the nodes that have reported a
-    wrong clock.
+    Raft membership, by name. Early Blixard versions ran on a single node and recorded no members.
+    After an upgrade from such a version, `members` is empty until that node has added itself.
+    `removed_members` holds the IDs of former members, which are refused permanently. `wrong_clocks`
+    holds the nodes that have reported a wrong clock.
 
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
@@ -172,7 +174,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return None if uuids is None else self.vms.get(uuids[0])
 
     def vm_by_address(self, address: str) -> VmRecord | None:
-        """Return a VM that was assigned this address. On `nat`, several VMs can have it."""
+        """Return a VM that was assigned this IP address.
+
+        Each node has a separate `nat` network, so several VMs can have the same address there.
+        """
         uuids = self.addresses.get(address)
         return None if uuids is None else self.vms.get(uuids[0])
 
@@ -196,12 +201,12 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return versions[-1] if versions else None
 
     def image_by_content(self, sha256: str) -> ImageRecord | None:
-        """Return the oldest image record with that SHA-256."""
+        """Return the first image record with that SHA-256, in the order of `images_sorted`."""
         records = self.images_by_content(sha256)
         return records[0] if records else None
 
     def images_by_content(self, sha256: str) -> list[ImageRecord]:
-        """Return the image records with that SHA-256, oldest first."""
+        """Return the image records with that SHA-256, in the order of `images_sorted`."""
         return [image for image in self.images_sorted() if image.sha256 == sha256]
 
     def secret_keys(self) -> frozenset[str]:

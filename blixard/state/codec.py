@@ -120,7 +120,7 @@ def encode(state: ClusterState) -> bytes:
 def encode_parts(state: ClusterState) -> Iterator[bytes]:
     """Yield the same bytes as `encode`, in lazily encoded pieces.
 
-    The encoder holds the GIL, so encoding 100,000 records in one call would delay heartbeats.
+    The encoder holds the GIL, so encoding 100,000 records in one call would delay Raft heartbeats.
     """
     yield from _encode_incrementally(
         Snapshot(

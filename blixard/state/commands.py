@@ -53,10 +53,11 @@ class CommandSpec(NamedTuple):
     """The rule, audit description and restrictions of one command type.
 
     `rule` returns the next state and the key of the affected record. `audit_resource` names the
-    resource for the audit log. If `audit_resource` is empty the command is not audited, which suits
-    observations such as a node's reports on its guests or the leader's reports on nodes.
-    `audit_fields` returns the audit record's fields. `check_proposer` refuses nodes that may not
-    propose the command. `level` is the feature level that a node must support to read the command.
+    resource for the audit log. If `audit_resource` is empty, the command is not audited. That is
+    used for routine reports, such as a node's reports on its guests or the leader's reports on
+    nodes. `audit_fields` returns the audit record's fields. `check_proposer` refuses nodes that may
+    not propose the command. `level` is the feature level that a node must support to read the
+    command.
     """
 
     rule: Callable[[ClusterState, c.Command, Any], tuple[ClusterState, str]]

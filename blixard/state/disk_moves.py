@@ -1,8 +1,9 @@
 """Rules for moving a disk to another pool.
 
-A caller only changes the disk's requested pool. The disk's node then begins a move, copies the
+An API call changes only the disk's requested pool. The disk's node then begins a move, copies the
 disk, and ends the move. Until the end is committed, the old file is authoritative, and the guest
-never runs on the copy. A failover at any point therefore finds every write in the recorded pool.
+never runs on the copy. A failover at any point therefore finds all of the guest's writes in the
+pool that the state records for the disk.
 """
 
 from __future__ import annotations
@@ -83,10 +84,10 @@ def end(state: ClusterState, command: c.Command, body: EndDiskMove) -> RuleResul
     if not body.moved:
         return _put(state, disk, replace(abandoned(old), error=body.error)), disk.name
     if vm is not None:
-        # The domain must be redefined with the disk's new path. Automatic failover is also
-        # suspended until the node confirms again that it can fence the guest, because the fencing
-        # method depends on the pool: a guest on a shared pool is killed, and any other guest is
-        # only frozen.
+        # The domain must be redefined with the disk's new path. The fencing method also depends on
+        # the pool: a guest on a shared pool is killed, and any other guest is only frozen. So clear
+        # `armed_epoch`, which suspends automatic failover until the node confirms again that it can
+        # fence the guest.
         redefined = replace(
             vm,
             config_revision=vm.config_revision + 1,

@@ -3,9 +3,11 @@
 That node has a replica of the disks, or the shared pool that holds them.
 
 In a migration the source confirms that the guest has left, but a failover has no such confirmation.
-A failover therefore has one of three preconditions: an operator confirms that the old host is off,
-the old host confirms that the guest is off and cannot start, or the old host's lease has expired
-while the VM was armed.
+A failover therefore requires one of the following:
+
+- An operator confirms that the old node's host is off.
+- The old node confirms that the guest is off and cannot start.
+- The old node's lease has expired while the VM was armed.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
@@ -106,7 +108,10 @@ def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) ->
 
 
 def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
-    """Return advice to resolve a migration if its target has the complete VM, or else ''."""
+    """Return advice to finish the VM's migration instead of failing over, or ''.
+
+    The advice applies if the migration's target is reachable and already has the complete VM.
+    """
     if vm.moving is UNSET:
         return ""
     migration = state.operations[vm.moving]
@@ -131,8 +136,8 @@ def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a guest was started as requested, and has since stopped without a request.
 
-    The result is False for a failed VM, because the usual cause of the failure is a lost disk,
-    which the failover replaces.
+    Such a guest stays off after a failover. A VM in the FAILED state does not count, because it has
+    usually lost a disk and can run again after the failover.
     """
     stopped = vm.report.state is VmState.STOPPED and not node_load.is_on(vm, state.operations)
     return stopped and vm.power is not Power.STOPPED
@@ -151,9 +156,8 @@ def failover_sources(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
         shared.as_replicas(state, vm),
         key=lambda replica: (
             bool(unreachable_reason(state, replica.node)),
-            # Sort a node that lacks the VM's networks last instead of omitting the node. Omitting
-            # it could leave the VM without a failover target, and such a VM is deleted when its own
-            # node is removed from the cluster.
+            # A node that lacks the VM's networks sorts later, but stays in the list. If the list
+            # were empty, removing the VM's current node from the cluster would delete the VM.
             not has_networks_of(state, replica.node, vm),
             state.loads.get(replica.node, node_load.ZERO_LOAD).memory_mib
             / (state.nodes[replica.node].memory_mib or 1),
@@ -279,9 +283,9 @@ def transfer_to_replica(
 def fence_old_node(
     state: ClusterState, vm: VmRecord, volumes: Sequence[str], reason: str
 ) -> ClusterState:
-    """Fence the VM's current node, and return the new cluster state.
+    """Record the VM's files on its current node as an old disk, and return the new state.
 
-    That node must then stop the guest and keep the guest's disks as old disks.
+    When that node sees the record, it must stop the guest and keep the files.
 
     The caller gives the VM to another node, with the next epoch of the run permit.
 
@@ -332,7 +336,7 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
 
 
 def volume_awaits_replica(state: ClusterState, node: str, volume: str) -> bool:
-    """Return whether a volume on the node gets its file from a replica, in a failover."""
+    """Return whether a volume on the node is waiting for a failover to provide its file."""
     vm = state.vm_by_volume(volume)
     if vm is None or vm.node != node or not vm.recovering:
         return False

@@ -40,7 +40,7 @@ def common_level(state: ClusterState) -> int:
 
 
 def level_blocker(state: ClusterState, level: int) -> str:
-    """Return why commands of a feature level cannot be proposed yet, or '' if it is active."""
+    """Return why commands of a feature level cannot be proposed yet, or '' if they can."""
     if state.level >= level:
         return ""
     lacking = _LEVEL_DESCRIPTIONS.get(level, f"support feature level {level}")

@@ -230,7 +230,8 @@ LEGACY_WORDING = {
 }
 """Maps a message, or a part of one, to its legacy wording. `{}` stands for a value.
 
-The values of this table never change. Conflicts are not listed, because they are never stored.
+The legacy wordings must never change. The messages of CONFLICT refusals are not listed, because
+they are never stored.
 """
 
 _CORDON_REASON = re.compile(r"(?<= is cordoned \().+(?=\): no VM is placed)", re.DOTALL)

@@ -18,7 +18,7 @@ def record_liveness(
 ) -> tuple[ClusterState, str]:
     """Record that a node became unreachable or reachable.
 
-    The mark is also cleared when the node itself proposes its description (`PutNode`).
+    A node also counts as reachable again when it updates its own node record (`PutNode`).
     """
     node = state.nodes.get(body.node)
     if node is None:

@@ -175,7 +175,7 @@ def check_pool(
 
 
 def added_usage(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
-    """Return the tenant that a command charges, and the usage that the command adds."""
+    """Return the tenant whose quota applies to a command, and the usage that the command adds."""
     tenant, added = _added_usage_without_replicas(state, body, level)
     more = _added_replica_mib(state, body)
     return tenant, replace(added, disk_mib=added.disk_mib + more) if more else added

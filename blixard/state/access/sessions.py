@@ -15,8 +15,8 @@ from blixard.state.outcome import Refused
 SESSIONS_PER_USER_MAX = 100
 """The maximum number of sessions and unused links per user.
 
-At the limit, a new session or link replaces the oldest. Even a viewer can sign in, so without a
-limit any user could make the state grow.
+At the limit, a new session or link replaces the oldest. Even a read-only user can sign in, so
+without a limit any user could make the state grow indefinitely.
 """
 
 
@@ -51,7 +51,10 @@ def create(
 def redeem(
     state: ClusterState, command: c.Command, body: RedeemSignInLink
 ) -> tuple[ClusterState, str]:
-    """Give an unused link its secret. Of several concurrent attempts, only the first succeeds."""
+    """Turn an unused sign-in link into a session, by storing the hash of the session's secret.
+
+    Of several concurrent attempts, only the first succeeds.
+    """
     link = state.tokens.get(body.id)
     if link is None or link.secret_sha256 or has_ended(link, command.at_ms):
         raise Refused(
@@ -72,7 +75,7 @@ def end(state: ClusterState, command: c.Command, body: EndSession) -> tuple[Clus
 
 
 def without_sessions_of(state: ClusterState, parent_id: str) -> ClusterState:
-    """Return the state without the sessions and links that were created with a token."""
+    """Return the state without the sessions and links created with the token `parent_id`."""
     tokens = state.tokens
     for token in state.tokens.values():
         if token.session is not UNSET and token.session.parent == parent_id:

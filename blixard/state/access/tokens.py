@@ -17,8 +17,8 @@ from blixard.state.outcome import Refused
 ENDED_RETENTION_MS = 30 * 24 * 3600 * 1000
 """How long an expired or revoked token stays listed.
 
-Request results are stored for a much shorter time, so a stored result never refers to a token that
-is gone.
+This is much longer than a request's result is stored for retries, so a stored result never refers
+to a token that has been removed.
 """
 
 
@@ -72,7 +72,8 @@ def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: i
     """
     tokens = state.tokens
     for token in existing:
-        # An older Blixard version revoked the token without recording the time, so count from now.
+        # `revoke` stores the time of revocation in `expires_at_ms`, but older Blixard versions did
+        # not. If that time is missing, start the retention period now.
         if token.revoked and not token.expires_at_ms:
             tokens = tokens.insert(token.id, replace(token, expires_at_ms=now_ms))
         elif 0 < token.expires_at_ms <= now_ms - ENDED_RETENTION_MS:

@@ -16,7 +16,7 @@ from blixard.state.vm import lifecycle as vms
 def import_vm(
     state: ClusterState, command: c.Command, body: c.ImportVm
 ) -> tuple[ClusterState, str]:
-    """Record the image and create the VM atomically, using the usual rule for each step.
+    """Record the VM's root disk as an image and create the VM, in one atomic step.
 
     An image that already exists keeps its tenant.
     """

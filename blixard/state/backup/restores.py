@@ -40,7 +40,7 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
 
 
 def replace_error_reason(vm: VmRecord) -> str:
-    """Return the error reason that belongs to the message of `replace_blocker`, or ''."""
+    """Return the machine-readable `Reason` for a refusal by `replace_blocker`, or ''."""
     return permits.busy_error_reason(vm) or (
         "" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED
     )
@@ -49,8 +49,9 @@ def replace_error_reason(vm: VmRecord) -> str:
 def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return why a VM whose host is off cannot be restored on `node`, or '' if it can.
 
-    The VM's state, its snapshots and a pending deletion do not matter. The host that is off cannot
-    change them any more, and its files are kept as an old disk.
+    Unlike `replace_blocker`, this check accepts a VM that is recorded as running, has snapshots or
+    is being deleted. A host that is off cannot stop the VM or delete anything, and the VM's files
+    on that host are kept as an old disk.
     """
     if not unreachable_reason(state, vm.node):
         return f"node {vm.node} is reachable, so its host is not off"
@@ -81,7 +82,7 @@ def replaced_vm(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
 
 
 def without_vm(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
-    """Return the state without the VM and without its volumes that have these UUIDs."""
+    """Return the state without the VM and without its volumes whose UUIDs are in `volumes`."""
     remaining = state.volumes
     for disk in vm.spec.disks:
         if remaining[disk.volume].uuid in volumes:
@@ -139,7 +140,8 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     The counters are the revisions, the number of power requests, and the epoch that increases
     whenever the VM changes nodes.
 
-    Replicas are not carried over. They may be based on another image, so they are created again.
+    The replicas of `old` are not carried over, because the restored VM may have a different base
+    image. New replicas are created instead.
     """
     new = state.vms[old.uuid]
     return vm_table.put(

@@ -30,7 +30,7 @@ from blixard.state.outcome import Refused
 RuleResult = tuple[ClusterState, str]
 
 _TIMING_FIELDS = ("every_seconds", "at", "weekdays", "paused", "store")
-"""The fields whose change restarts the calculation of due times."""
+"""If one of these fields changes, backup times are calculated from the time of that change."""
 
 
 def last_run(state: ClusterState, schedule: str, uuid: str) -> RunRecord | None:
@@ -91,7 +91,7 @@ def drop(state: ClusterState, command: c.Command, body: DropSchedule) -> RuleRes
 
 
 def begin_run(state: ClusterState, command: c.Command, body: BeginRun) -> RuleResult:
-    """Record the start of a backup attempt, unless the proposer's decision is stale."""
+    """Record the start of a backup attempt, unless the schedule or its run changed meanwhile."""
     schedule, old = state.schedules.get(body.schedule), last_run(state, body.schedule, body.uuid)
     _check_revision(schedule, body.expect_revision)
     if schedule is None or not schedule.covers(state.vms[body.uuid]):

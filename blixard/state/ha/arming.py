@@ -1,13 +1,13 @@
 """Rules for arming and disarming VMs.
 
-A node's guard is the service that fences the guests on its list when the node's lease expires. The
-leader fails an *armed* VM over after that expiry, so the state may mark a VM as armed only while
-the guard lists the guest. The node therefore lists a guest before it proposes `ArmVms`, and stops
-listing the guest only after `DisarmVms` or `ReleaseLease` has been committed. A VM is armed for one
-epoch of its run permit, so a migration or a failover disarms the VM until its new node arms the VM
-again.
+When a node's lease expires, the leader fails over the node's *armed* VMs. A service on the node,
+the guard, has a list of guests that it fences on that expiry. A VM may therefore be armed only
+while its guest is on that list. The node adds a guest to the list before proposing `ArmVms`, and
+removes the guest only after `DisarmVms` or `ReleaseLease` has been committed.
 
-A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+A run permit is the fencing token (node and epoch) that allows one node to run a VM. A VM is armed
+for one epoch only. A migration or a failover starts a new epoch, so the new node must arm the VM
+again.
 """
 
 from __future__ import annotations
@@ -102,8 +102,9 @@ def after_disaster_recovery(state: ClusterState) -> ClusterState:
     """Return the state without leases or armed VMs.
 
     If any VM has high availability, automatic failover is also turned off for the whole cluster.
-    The recovered state may be older than the state on the other hosts. A VM that is armed in the
-    recovered state may have been disarmed since, and may still run.
+    The reason is that the state after a disaster recovery may be older than the state on the other
+    hosts. A VM that is armed in the recovered state may have been disarmed since. Its guest would
+    then not be fenced, and a failover could make the VM run twice.
     """
     state = replace(_disarmed(state, state.vms.values()), leases=HashTrieMap())
     in_use = any(vm.spec.ha is HaMode.RESTART for vm in state.vms.values())

@@ -36,7 +36,7 @@ def drop(state: ClusterState, command: c.Command, body: DropBmc) -> RuleResult:
 
 
 def request_check(state: ClusterState, command: c.Command, body: RequestBmcCheck) -> RuleResult:
-    """Make a check due. The previous result stays valid meanwhile."""
+    """Request a check of a node's BMC. The previous result stays valid until the check ends."""
     return _put(state, replace(_require(state, body.node), check_requested=True)), body.node
 
 
@@ -59,7 +59,10 @@ def report_check(state: ClusterState, command: c.Command, body: ReportBmcCheck) 
 
 
 def _distrust_duplicates(state: ClusterState, hardware_id: str) -> ClusterState:
-    """Distrust the BMCs of hosts that share a hardware ID, which can happen within one chassis."""
+    """Mark the BMCs as MISMATCH if several hosts have this hardware ID.
+
+    Hosts in one chassis can share an ID. Such an ID does not prove which host a BMC controls.
+    """
     sharing = [bmc for bmc in state.bmcs.values() if hardware_id and bmc.hardware_id == hardware_id]
     if len(sharing) > 1:
         names = " and ".join(sorted(bmc.node for bmc in sharing))

@@ -57,7 +57,7 @@ def check_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> Non
 
 
 def check_max_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> None:
-    """Refuse a replica that lagged by more than `max_loss` at the node's last renewal."""
+    """Refuse a replica whose lag exceeded `max_loss` when the VM's node last renewed its lease."""
     lease = state.leases.get(vm.node)
     if lease is None or not requirements.is_within_max_loss(vm, replica, lease.renewed_at_ms):
         raise Refused(

@@ -1,7 +1,7 @@
 """Rules for the leases of nodes.
 
-The rules read no clock. The leader decides when a lease has ended, and proposes the expiry. If the
-expiry races with a renewal, their order in the log determines the result.
+The rules read no clock. The leader decides when a lease has expired, and proposes the expiry. If
+the expiry races with a renewal, their order in the log determines the result.
 
 A *sign of life* is a renewal, or another command of the node that counts as a renewal. An *armed*
 VM is a VM that its node will fence if the node's lease expires.
@@ -44,7 +44,7 @@ def renewed(lease: LeaseRecord) -> LeaseRecord:
 
 
 def check_not_banned(lease: LeaseRecord) -> None:
-    """Refuse a sign of life from a node whose power is about to be cut."""
+    """Refuse a sign of life from a node whose host the leader is about to power off by BMC."""
     if lease.state is LeaseState.BANNED:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -56,7 +56,8 @@ def check_not_banned(lease: LeaseRecord) -> None:
 def check_not_from_before_shutdown(lease: LeaseRecord, turn: int | None) -> None:
     """Refuse a delayed renewal that the node sent before it announced its host's shutdown.
 
-    The announcement extends the lease, and the renewal would cancel that extension.
+    The announcement extends the lease, to give the host time to reboot. The delayed renewal would
+    cancel that extension.
     """
     if lease.state is LeaseState.SHUT_DOWN and turn not in (None, lease.turn):
         raise Refused(Code.CONFLICT, f"node {lease.node} has announced its shutdown since")
@@ -115,7 +116,10 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
 
 
 def expire(state: ClusterState, command: c.Command, body: ExpireLease) -> RuleResult:
-    """Record that a node is fenced, unless the node has renewed its lease since the decision."""
+    """Mark a lease as expired, which means that its node is fenced.
+
+    The command is refused if the node renewed the lease after the leader decided on the expiry.
+    """
     lease = require_lease(state, body.node)
     check_newest_renewal(lease, body.renewal)
     if lease.state is LeaseState.EXPIRED:

@@ -60,7 +60,7 @@ def is_within_max_loss(vm: VmRecord, replica: StandbyRecord, at_ms: int) -> bool
 
 
 def replica_blocker(vm: VmRecord, at_ms: int) -> str:
-    """Return why no replica may start automatically after a failure at `at_ms`, or ''."""
+    """Return why no replica allows automatic failover after a failure at `at_ms`, or ''."""
     if any(is_within_max_loss(vm, replica, at_ms) for replica in vm.kept_standbys):
         return ""
     losses = [
@@ -77,7 +77,7 @@ def replica_blocker(vm: VmRecord, at_ms: int) -> str:
 
 
 def arming_blocker(state: ClusterState, vm: VmRecord, now_ms: int) -> str:
-    """Return why the VM's node must not keep the VM armed, or '' if the node should arm it.
+    """Return why the VM must not be armed, or '' if its node should arm it.
 
     An armed guest is frozen when its node loses the quorum. That cost is justified only while the
     VM can fail over.

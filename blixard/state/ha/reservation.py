@@ -1,7 +1,7 @@
-"""The capacity that a replica node reserves for the failover of VMs with high availability.
+"""The capacity that a node reserves for the highly available VMs whose replicas it stores.
 
-One host is assumed to fail at a time. The needs of the VMs are therefore summed separately for each
-host that could fail, and the replica node reserves the largest sum.
+Only one node is assumed to fail at a time. The VMs are therefore grouped by the node on which they
+run, and only enough CPUs and memory for the largest group are reserved.
 """
 
 from __future__ import annotations

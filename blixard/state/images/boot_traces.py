@@ -29,7 +29,7 @@ def check_proposer(state: ClusterState, command: c.Command, body: RecordBootTrac
 def record(
     state: ClusterState, command: c.Command, body: RecordBootTrace
 ) -> tuple[ClusterState, str]:
-    """Record an image's boot trace, unless the recorded trace is good enough."""
+    """Record an image's boot trace. A replacement must be at least twice the old trace's length."""
     trace = body.trace
     if state.image_by_content(trace.sha256) is None:
         raise Refused(Code.NOT_FOUND, f"there is no image with sha256 {trace.sha256}")

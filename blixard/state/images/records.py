@@ -44,7 +44,11 @@ def check_replica_proposer(
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[ClusterState, str]:
-    """Record an image. The content of a (name, version) never changes; replica nodes are merged."""
+    """Create or update an image record.
+
+    An update cannot change the content. The replica nodes in the command are added to those in the
+    existing record.
+    """
     image = body.image
     old = state.images.get(image.key)
     if old is None:
@@ -181,7 +185,7 @@ def check_image_references(state: ClusterState, old: VmRecord | None, new: VmRec
 def report(
     state: ClusterState, command: c.Command, body: c.ReportImage
 ) -> tuple[ClusterState, str]:
-    """Record whether a node's replica is damaged, under every name of the content."""
+    """Mark a node's replica as damaged or intact, in every record that has this content."""
     records = [image for image in state.images.values() if image.sha256 == body.sha256]
     if not records:
         raise Refused(

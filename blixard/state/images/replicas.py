@@ -2,8 +2,8 @@
 
 An image's content is its file, identified by the SHA-256. Several image records can name the same
 content. A replica is one node's copy of the content. The last complete replica is never dropped
-while any record names the content. A node also keeps an image replica while a VM or a VM replica on
-that node needs the image.
+while any record names the content. A node also keeps an image replica while the image is needed by
+a VM that is on that node or may fail over to it.
 """
 
 from __future__ import annotations
@@ -51,9 +51,10 @@ def desired_replica_count(state: ClusterState, records: Iterable[ImageRecord]) -
 
 
 def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
-    """Return, by SHA-256, the first VM that needs each image on the node (see `VmRecord.images`).
+    """Map the SHA-256 of each image that VMs need on the node to one of those VMs.
 
-    The node's own VMs come before the VMs that only have a replica on the node.
+    A VM on the node is preferred to a VM that may fail over to the node. `VmRecord.images` defines
+    which images a VM needs.
     """
     users: dict[str, VmRecord] = {}
     vms = sorted(
@@ -89,9 +90,9 @@ def set_placement(state: ClusterState, command: c.Command, body: c.PlaceImage) -
 
 
 def add_replica(state: ClusterState, command: c.Command, body: c.HoldImage) -> RuleResult:
-    """Record a node's complete replica under every name of the content.
+    """Add a node's complete replica to every image record that has this content.
 
-    A request to prefetch the image to that node is fulfilled, and is removed.
+    Any request to prefetch the image to that node is now fulfilled, so the request is removed.
     """
     images = state.images
     for old in _require_records(state, body.sha256):

@@ -1,12 +1,13 @@
-"""Records the nodes that have confirmed an image's manifest (decision 66).
+"""Records the nodes that have confirmed an image's manifest.
 
 A manifest lists the hashes of an image's chunks. In this module, a "witness" is a node that has
 confirmed that the manifest describes the file with the image's SHA-256. The term is unrelated to
 Raft witnesses.
 
 A node keeps a manifest only if it has hashed the complete file itself, or if enough other nodes
-have already confirmed the manifest. If two nodes report the same manifest, the manifest is
-therefore correct even if one of the two lies.
+have already confirmed the manifest. An honest node therefore reports only a correct manifest. If
+two nodes report the same manifest, it is correct even if one of the nodes is compromised. See
+docs/development/decisions/066-image-verification.md.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ WITNESSES_REQUIRED = 2
 
 
 def with_witness(image: ImageRecord, command: c.Command, manifest: object) -> ImageRecord:
-    """Return the record with the proposer as a witness, if its replica has the same manifest."""
+    """Return the record with the proposing node as a witness, if `manifest` matches the record."""
     known = image.witnesses or ()
     counts = command.level >= c.WITNESSES_LEVEL and image.manifest and manifest == image.manifest
     if not counts or command.proposer in known or len(known) >= WITNESSES_REQUIRED:
@@ -32,7 +33,7 @@ def with_witness(image: ImageRecord, command: c.Command, manifest: object) -> Im
 
 
 def is_confirmed(records: Iterable[ImageRecord], manifest: str) -> bool:
-    """Return whether enough nodes have reported the manifest, under any name of the content."""
+    """Return whether the manifest has enough witnesses, counted across all the records."""
     witnesses = {
         node for image in records if image.manifest == manifest for node in image.witnesses or ()
     }

@@ -19,7 +19,7 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 class Group(NamedTuple):
-    """The key of a placement group: a tenant, a placement field, and a name in that field."""
+    """The key of a placement group. `rule` is a field of `PlacementSpec`, such as `apart`."""
 
     rule: str
     tenant: str

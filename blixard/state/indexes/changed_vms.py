@@ -12,8 +12,8 @@ WRITES_TRACKED = 32
 class VmWrites:
     """The latest versions of the VM table, oldest first, and the VM written in each version.
 
-    All instances compare equal, because the history is not part of the state and differs between
-    nodes.
+    All instances compare equal, so that the history does not affect a comparison of cluster states.
+    The history is not replicated, and differs between nodes.
     """
 
     tables: tuple[object, ...] = field(default=(), compare=False, repr=False)

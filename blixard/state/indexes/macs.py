@@ -14,7 +14,10 @@ from blixard.state.indexes.unique_keys import update_keys
 from blixard.state.outcome import Refused
 
 MacIndex: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
-"""MAC -> sorted UUIDs of the VMs that have it. Only old logs can produce more than one UUID."""
+"""MAC -> sorted UUIDs of the VMs that have it.
+
+Several VMs can share a MAC only if they got it before the feature level `UNIQUE_LEVEL`.
+"""
 
 UNIQUE_LEVEL = 2
 """The feature level from which a MAC address must be unique to one VM."""

@@ -25,11 +25,12 @@ Operations: TypeAlias = "HashTrieMap[str, OperationRecord]"
 class Load(NamedTuple):
     """The resource usage of one node.
 
-    `reserved_mib` and `reserved_vcpus` are the part that is reserved for guests that will return to
-    the node but are not migrating yet. `stopped_mib` is the memory that the node's stopped VMs
-    would use; it is not reserved.
+    `reserved_mib` and `reserved_vcpus` are included in `memory_mib` and `vcpus`. They are reserved
+    for guests that have this node as their home, but run elsewhere and are not yet migrating back.
+    `stopped_mib` is the memory that the node's stopped VMs would use; it is not reserved.
 
-    `incoming` holds the UUIDs of VMs whose files have not all arrived yet.
+    `incoming` holds the UUIDs of the VMs that are being created on the node or migrated to it, and
+    whose files are therefore incomplete.
     """
 
     memory_mib: int = 0
@@ -91,7 +92,7 @@ def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
 def is_unchanged(old: VmRecord, new: VmRecord) -> bool:
     """Return True if `loads_of_vm` is certain to be equal for both records.
 
-    This is true for most changes, and cheaper than calling `loads_of_vm`.
+    Most changes to a VM pass this test, which is cheaper than calling `loads_of_vm`.
     """
     return bool(_LOAD_INPUTS(old) == _LOAD_INPUTS(new))
 

@@ -1,9 +1,11 @@
 """Rules for batch operations: draining a node, moving its VMs back, and rebalancing.
 
-The leader drives these operations, and leadership can change at any moment. Related facts therefore
-change atomically. The command that begins a migration also marks its step as running. The command
-that cancels an operation also prevents further steps. The command that completes a drain also
-checks that no guest runs on the node.
+The leader drives these operations, and leadership can change at any moment. A new leader must find
+a consistent state, so related changes are made by a single command:
+
+- The command that begins a migration also marks that VM's step in the plan as running.
+- The command that cancels an operation also prevents further steps.
+- The command that completes a drain also checks that no guest runs on the node.
 """
 
 from __future__ import annotations
@@ -295,8 +297,8 @@ def _with_steps(
 ) -> OperationRecord:
     """Return the operation with the `changed` steps, keyed by position, replaced or appended.
 
-    The operation's `turn` counter increases, which makes decisions based on the previous steps
-    stale.
+    The operation's `turn` counter increases, so that `advance` refuses commands that were built
+    before this change.
 
     :raises Refused: INVALID_ARGUMENT for a position that is out of range.
     """

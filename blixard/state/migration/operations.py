@@ -48,13 +48,12 @@ RuleResult = tuple[ClusterState, str]
 _S = OperationState
 
 _IN_FLIGHT_STATES = frozenset({_S.TRANSFERRING, _S.SWITCHING})
-"""The migration states between which a transition does not increase `turn`.
+"""A transition between these two states does not increase the migration's `turn` counter.
 
-`turn` is the counter that detects stale commands.
-
-The step to SWITCHING only reports that the guest is paused, and must not make another command
-stale. If that step increased `turn`, the source's report that the guest has left could be refused
-as stale, and the guest would stay paused for longer.
+Other transitions increase `turn`, and a command that carries an older `turn` is refused as stale.
+The transition to SWITCHING only reports that the guest is paused. If that transition increased
+`turn`, the source's report that the guest has left could be refused as stale, and the guest would
+stay paused for longer.
 """
 
 _SOURCE, _TARGET = "source", "target"
@@ -73,7 +72,7 @@ _TRANSITIONS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
     (_S.SWITCHING, _S.CANCELLED): frozenset({_SOURCE}),
     (_S.COMPLETING, _S.COMPLETED): frozenset({_TARGET}),
 }
-"""The side that may propose each transition. Both sides may send updates within a state."""
+"""The nodes that may propose each transition. Source and target may both report progress."""
 
 
 def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> RuleResult:
@@ -187,8 +186,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
         attempts = 0 if old.attempts is UNSET else old.attempts
-        # A migration also starts over if it cannot reuse the replica on the target and must copy
-        # the complete disks. That fallback does not count as a failed attempt.
+        # A return to PREPARING counts as a failed attempt, with one exception: the migration starts
+        # over to copy the complete disks, because it cannot reuse the replica on the target.
         if body.replica is UNSET or command.level < c.ONTO_REPLICA_LEVEL:
             new = replace(new, attempts=attempts + 1)
         new = replace(new, arrived=UNSET, sending=UNSET)
@@ -204,9 +203,9 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
 
 
 def _replica_plan(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlanRecord | UnsetType:
-    """Return a migration's plan for using the replica on the target.
+    """Return whether and how a migration reuses the target's replica of the VM's disks.
 
-    A decision against using the replica holds for all later attempts. Any other plan is discarded
+    A decision not to reuse the replica holds for all later attempts. Any other plan is discarded
     when a new attempt begins.
     """
     if body.replica is not UNSET:
@@ -246,8 +245,8 @@ def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> 
     """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
 
     The target removes its copy of the VM when a migration fails. Once the source has begun to send,
-    that copy may be the only one, so the migration is only marked as overdue. The source then
-    aborts the overdue migration and ends it.
+    that copy may be the only one, so failing the migration is not safe. This rule then just sets
+    `overdue`, which tells the source to abort the migration and report the result.
     """
     old = _require_migration(state, body.id)
     if old.ended or old.state is not body.seen or old.turns != body.turn:
@@ -333,7 +332,7 @@ def record_cleanup(state: ClusterState, command: c.Command, body: c.TidyOperatio
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
-    """Return the state after a node is removed: its migrations fail and its leftovers are dropped.
+    """Fail a removed node's migrations, cancel its pending file cleanups, and return the state.
 
     The node's VMs must already be removed from the state. A migration whose guest has already left
     the node continues.

@@ -23,8 +23,8 @@ _NAMES_SHOWN = 3
 def put(state: ClusterState, command: c.Command, body: PutNetwork) -> RuleResult:
     """Create or change a network.
 
-    The network's number determines its VNI and its device names on the hosts. The network gets a
-    new number if a field in `NetworkSpec.wiring` changes.
+    Each network is assigned a number, which determines its VNI and its device names on the hosts.
+    The network gets a new number if a field in `NetworkSpec.wiring` changes.
     """
     spec, old = body.spec, state.networks.get(body.spec.name)
     if body.expect_revision != (0 if old is None else old.revision):
@@ -78,7 +78,8 @@ def put_audit_fields(before: ClusterState, command: c.Command, body: PutNetwork)
 def _check_name_is_free(state: ClusterState, name: str, users: Sequence[VmRecord]) -> None:
     """Refuse a network name that a node's settings define, or that VMs already use.
 
-    The cluster network would take precedence, and so silently move those VMs to another network.
+    A cluster network takes precedence over a node's network of the same name. Creating it would
+    silently move the VMs that use the name to a different network.
     """
     nodes = sorted(node.name for node in state.nodes.values() if name in node.all_networks)
     if nodes or users:
