@@ -105,7 +105,7 @@ def _uses_state_age(state: ClusterState, command: c.Command) -> bool:
 
 
 def _advance_by_age(state: ClusterState, command: c.Command) -> ClusterState:
-    """Like `advance_clock`, from CLOCKS_LEVEL on.
+    """Implement `advance_clock` from CLOCKS_LEVEL on: evict results by the age of the state.
 
     The state's clock normally advances to the command's time and does not go backwards. The
     exception is a command whose time is more than FUTURE_SLACK_MS earlier. The state's clock is
@@ -171,8 +171,9 @@ def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
 def may_be_evicted(state: ClusterState, command: c.Command) -> bool:
     """Return whether the request may have been applied before and its result evicted since.
 
-    The proposer makes the same check, but on the state that it knows. The log can contain the same
-    request twice, with enough entries in between to evict the first result.
+    The proposer has already checked this before it proposed the command. The check is repeated
+    here, because the log can contain the same request twice, with enough entries in between to
+    evict the first result.
     """
     if command.level < REFUSE_EVICTED_FROM_LEVEL:
         return False

@@ -1,7 +1,8 @@
 """A view of the state for callers who are limited to certain tenants.
 
 A decision made on this view cannot reveal other tenants' resources. Names are still unique in the
-whole cluster: `apply` sees the complete state and refuses a name that is taken.
+whole cluster: the state machine applies commands to the complete state, and refuses a name that is
+taken.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules for security groups, and for the VMs that are in security groups."""
+"""Applies changes to security groups, and checks the VMs that are in security groups."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def drop(state: ClusterState, command: c.Command, body: DropSecurityGroup) -> Ru
 def put_audit_fields(
     before: ClusterState, command: c.Command, body: PutSecurityGroup
 ) -> tuple[str, ...]:
-    """Return the rules that were removed and added."""
+    """Return the audit fields, which list the firewall rules that were removed and added."""
     record = before.security_groups.get(body.spec.name)
     old, new = SecurityGroupSpec() if record is None else record.spec, body.spec
     fields = ["created"] if record is None else []
@@ -111,11 +111,11 @@ def _check_network(state: ClusterState, name: str, field: str) -> None:
 
 
 def _check_mac(state: ClusterState, vm: VmRecord, mac: str, field: str) -> None:
-    """Refuse a MAC address that would make the tap device of a filtered interface ambiguous.
+    """Refuse a MAC address that security groups could confuse with another interface's address.
 
-    libvirt derives a tap device's MAC address from the last five bytes of the guest's MAC address.
-    Two guest addresses that differ only in the first byte would therefore give the same tap
-    address.
+    Security groups identify a tap device by its MAC address, which libvirt derives from the last
+    five bytes of the guest's MAC address. Two guest addresses that differ only in the first byte
+    would therefore give the same tap address.
     """
     own = {nic.mac for nic in vm.spec.nics}
     for similar in {f"{first:02x}{mac[2:]}" for first in range(0, 256, 2)} - {mac}:

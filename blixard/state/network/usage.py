@@ -36,7 +36,7 @@ def has_networks_of(state: ClusterState, node: str, vm: VmRecord) -> bool:
 
 
 def have_direct_path(state: ClusterState, first: str, second: str) -> bool:
-    """Return whether two nodes reach each other at their addresses, as VXLAN requires."""
+    """Return whether two nodes reach each other directly in both directions, as VXLAN needs."""
     one, other = state.members.get(first), state.members.get(second)
     return one is None or other is None or (has_tcp_path(one, other) and has_tcp_path(other, one))
 
@@ -64,7 +64,7 @@ def check(state: ClusterState, vm: VmRecord, old: VmRecord | None) -> None:
     """Check that a new or changed VM may use its networks.
 
     :raises Refused: FAILED_PRECONDITION for another tenant's network; CONFLICT if a network was
-        deleted or removed from the node after the VM was planned.
+        deleted or removed from the node after the request was validated.
     """
     old_networks = set() if old is None else {nic.network for nic in old.spec.nics}
     for position, nic in enumerate(vm.spec.nics):

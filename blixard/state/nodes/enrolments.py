@@ -46,8 +46,8 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
 def _prune_expired(state: ClusterState, now_ms: int) -> ClusterState:
     """Return the state without long-expired tokens.
 
-    `now_ms` is the time on the proposing node. The state's clock is not used, because a node with a
-    wrong clock may have moved it into the future.
+    `now_ms` is the time on the proposing node. `state.clock_ms` is not used: it follows the
+    timestamps of commands, so a node with a wrong clock may have moved it into the future.
     """
     enrolments = state.enrolments
     for enrolment in state.enrolments.values():

@@ -1,7 +1,7 @@
 """Builds the state for forcing a new cluster on one node after quorum was lost.
 
 The records of nodes and VMs are kept. A surviving host joins again under its old name and finds its
-VMs. A lost host is removed together with its data.
+VMs. The records of a lost host and its VMs stay until an operator removes that node.
 """
 
 from __future__ import annotations

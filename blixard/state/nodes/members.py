@@ -69,7 +69,7 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> RuleResult:
-    """Change a member's role, address or paths."""
+    """Change a member's role, address or network paths."""
     member = _require_member(state, body.name)
     if body.role is not None and body.role is not member.role:
         if body.role is MemberRole.VOTER:

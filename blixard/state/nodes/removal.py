@@ -1,4 +1,4 @@
-"""Handles the VMs, volumes, images and replicas that are lost when their only node is removed.
+"""Handles the VMs, volumes, images and replicas of a node that is removed from the cluster.
 
 A VM's home is the node that the VM returns to after a drain.
 """
@@ -36,7 +36,7 @@ def removal_blocker(state: ClusterState, node: str) -> str:
             f"only {node} has {data_loss}: delete them first, or confirm that the data is lost"
         )
     # Running VMs with shared disks also need the confirmation, because the removal gives those
-    # disks to other nodes without fencing the removed host.
+    # disks to other nodes without fencing the removed node.
     if writers := sorted(
         vm.name
         for vm in state.vms_on(node)
@@ -95,7 +95,7 @@ def _join_truncated(names: list[str]) -> str:
 
 
 def _with_survivors_reassigned(state: ClusterState, node: str) -> ClusterState:
-    """Return the state in which other nodes have the node's replicated VMs and shared disks."""
+    """Return the state with the replicated VMs and shared disks of `node` given to other nodes."""
     state = failover.fail_over_removed_node(state, node)
     for volume in state.volumes_sorted() if state.pools else ():
         if volume.node == node and volume.location.is_shared:
@@ -113,8 +113,8 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state after a node and its disks are gone.
 
     VMs that have a replica fail over to the replica's node. The records of the node's other VMs and
-    volumes are removed, as are images that had their only replica on the node. The node is removed
-    from the replica lists of all other images. VMs whose home was this node no longer have a home.
+    volumes are removed, as are the images that only this node stored. The node is no longer listed
+    as a holder of any other image. VMs whose home was this node no longer have a home.
     """
     state = pools.without_node(_with_survivors_reassigned(state, node), node)
     if node in state.vms_by_node:

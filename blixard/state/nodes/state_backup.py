@@ -1,7 +1,7 @@
 """The file format of a state backup: a header line, the snapshot's SHA-256, and the snapshot.
 
-The file contains no plaintext secrets. Tokens are stored as hashes, and user-data is sealed with a
-key that exists only in the nodes' files.
+The file contains no plaintext secrets. Tokens are stored as hashes, and user-data is encrypted with
+a key that is stored on the nodes and is not part of the backup.
 """
 
 from __future__ import annotations

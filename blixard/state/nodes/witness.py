@@ -1,8 +1,8 @@
 """Rules for the witness: a voter that runs no VMs and breaks the tie between the other voters.
 
 A witness needs an even number of other voters. That is checked only when the witness becomes a
-voter, because the number must be allowed to be odd later, while a host is replaced or the cluster
-grows.
+voter. Afterwards an odd number is allowed, because replacing a node or growing the cluster changes
+the voters one at a time.
 """
 
 from __future__ import annotations

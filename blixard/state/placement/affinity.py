@@ -73,8 +73,8 @@ _NO_MEMBERS: Mapping[str, Collection[str]] = {}
 def pending_batch_vms(state: ClusterState, parent_operation: str | UnsetType) -> frozenset[str]:
     """Return the UUIDs of the VMs that a batch operation has yet to migrate.
 
-    These VMs follow the VMs that have already migrated. The set is empty if the operation does not
-    exist.
+    Affinity checks ignore where these VMs are now, because they will migrate too. The set is empty
+    if the operation does not exist.
     """
     operation = state.operations.get(parent_operation or "")
     steps = () if operation is None or operation.plan is UNSET else operation.plan.steps
@@ -90,8 +90,8 @@ def allowed_nodes(
     excluded: set[str] = set()
     for name in vm.spec.placement.apart:
         group = Group("apart", vm.owner, name)
-        # A node is excluded if another VM of the group is on it. The index also counts this VM, so
-        # on the VM's own node, check that the group has another member there.
+        # A node is excluded if another VM of the group is on it. `state.groups` also lists this VM,
+        # so the VM's own node is excluded only if it has a second member of the group.
         group_nodes = set(state.groups.get(group, _NO_MEMBERS))
         excluded |= {
             node
@@ -132,7 +132,7 @@ def _affinity_constraints(
 def accompanying_vms(
     state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
 ) -> list[VmRecord]:
-    """Return the VMs on the same node that will follow this VM to another node."""
+    """Return the members of the VM's affinity groups that will leave its node along with it."""
     is_cordoned = vm.node in state.cordons
     neighbours = {
         uuid

@@ -56,7 +56,7 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
 def capacity_blocker(
     state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None
 ) -> str:
-    """Return why `node` lacks capacity for the record `vm`, or '' if the VM fits.
+    """Return why `node` lacks capacity for the VM, or '' if the VM fits.
 
     Capacity that the node already reserves for this VM counts as available.
 
@@ -84,11 +84,11 @@ def redact_usage(reason: str) -> str:
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     """Check that a command has not exceeded a node's capacity.
 
-    The scheduler places a VM only where it fits. If the VM no longer fits, a concurrent command
-    took the capacity, and another node may still have enough.
+    A VM is created, imported or migrated only on a node where the scheduler found capacity. If the
+    VM no longer fits, a concurrent command took that capacity, and a retry may find another node.
 
-    :raises Refused: CONFLICT for such a placement, and RESOURCE_EXHAUSTED for any other command
-        that exceeds a node's capacity.
+    :raises Refused: CONFLICT for a creation, import or migration, and RESOURCE_EXHAUSTED for any
+        other command that exceeds a node's capacity.
     """
     placed = isinstance(body, (c.CreateVm, c.ImportVm, c.BeginMigration))
     if not placed and after.loads is before.loads:
@@ -238,7 +238,8 @@ def disk_space_blocker(
     """Return why the node lacks disk space for the VM's files, or '' if they fit.
 
     :param extra_bytes: bytes to be copied to the data directory, in addition to missing images.
-    :param migration_bytes: the size of a planned migration, which keeps each disk in its pool.
+    :param migration_bytes: the total size of a planned migration. Each disk keeps its pool on the
+        target, so these bytes are divided among the pools and the data directory.
     """
     if reason := pool_space_blocker(state, node, vm, migration_bytes):
         return reason
@@ -280,7 +281,7 @@ def pool_space_blocker(state: ClusterState, node: str, vm: VmRecord, migration_b
 
 
 def _without_reservations(load: node_load.Load) -> node_load.Load:
-    """Return the load without the reservations for guests that will return to the node later."""
+    """Return the load without the reservations for VMs that will return after a drain."""
     return load._replace(
         memory_mib=load.memory_mib - load.reserved_mib, vcpus=load.vcpus - load.reserved_vcpus
     )
@@ -298,7 +299,7 @@ def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
 def _pending_transfers(
     state: ClusterState, node: str, except_vm: str
 ) -> Iterator[tuple[VmRecord, int]]:
-    """Yield each VM whose files `node` is due to receive, and their bytes without images."""
+    """Yield (VM, bytes to transfer) for each VM whose files `node` awaits. Images do not count."""
     for uuid in state.loads.get(node, node_load.ZERO_LOAD).incoming:
         if uuid != except_vm and (vm := state.vms.get(uuid)) is not None:
             yield vm, _remaining_migration_bytes(state, node, vm)

@@ -1,8 +1,8 @@
 """Rules for cordoned nodes, which accept no new VMs and start none.
 
-The rules apply to every caller and are checked before a guest is stopped. A running guest may still
-be restarted, reset or reverted, because refusing the start that follows the stop would leave the
-guest off.
+The rules apply to every caller. A running guest may still be restarted, reset or reverted. The
+cordon is checked once, before such a request stops the guest, because refusing the start that
+follows the stop would leave the guest off.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _ON = frozenset({VmState.RUNNING, VmState.PAUSED})
 
 
 def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> RuleResult:
-    """Cordon a node. Unlike a cordon set by a drain, this cordon outlasts a cancelled drain."""
+    """Cordon a node explicitly, so that the cordon stays even if a drain is cancelled."""
     if body.node not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
     old = state.cordons.get(body.node)
@@ -121,7 +121,7 @@ def mark_stopped_by_drain(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 
 def lift_cordon(state: ClusterState, node: str) -> ClusterState:
-    """Return the state with the node uncordoned and the VMs that its drain stopped set to run."""
+    """Return the state with the node uncordoned. VMs that the drain stopped are set to run."""
     old = state.cordons.get(node)
     if old is None:
         return state

@@ -13,7 +13,7 @@ from blixard.state.outcome import Refused
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[ClusterState, str]:
-    """Add a CPU baseline, unless another was added since the proposer's decision."""
+    """Add a CPU baseline, unless another baseline was added concurrently."""
     newest, new = state.platform, body.platform
     if new.number != (1 if newest is None else newest.number + 1):
         raise Refused(Code.CONFLICT, "the cluster's platform was changed concurrently")
@@ -29,7 +29,8 @@ def ensure_for_new_vm(
 ) -> ClusterState:
     """Check that a new VM's CPU baseline exists, after adding `first_platform` if it is given.
 
-    :param first_platform: the cluster's first baseline, which is added together with a VM.
+    :param first_platform: the cluster's first baseline, if the cluster has none yet. The command
+        that creates the VM then adds this baseline too.
     """
     if first_platform is not UNSET:
         state, _ = put(state, command, c.PutPlatform(platform=first_platform))

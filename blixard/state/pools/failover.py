@@ -1,7 +1,7 @@
 """Finds the nodes that can take over a VM whose root disk is on a shared pool.
 
-Such a node counts as holding a replica that is always complete and current, so the rules and plans
-of failover to a replica apply unchanged.
+Such a node is treated as if it held a complete, current replica of the VM. The code for failover to
+a replica therefore also works for shared pools.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
 
 
 def vms_covered_by(state: ClusterState, node: str) -> list[VmRecord]:
-    """Return the highly available VMs that may fail over to `node` from a shared pool."""
+    """Return the highly available VMs on shared pools that may fail over to `node`."""
     pools = {
         name for name, pool in state.pools.items() if pool.spec.shared and node in pool.verified
     }

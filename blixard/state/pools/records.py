@@ -59,9 +59,9 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
     """Record a pool's state on the proposing node, and update the list of verified nodes.
 
     Only verified nodes may use the pool. Each node writes a marker file, its token, into the pool.
-    In a shared pool, the first node that reports a token is verified at once, and so determines the
-    pool's file system. Any other node is verified when a verified node has found that node's token
-    file.
+    In a local pool, a node is verified as soon as it reports its token. In a shared pool, that
+    holds only for the first node. A later node is verified when an already verified node finds the
+    new token, which proves that both nodes have mounted the same file system.
     """
     pool, node = state.pools.get(body.name), command.proposer
     if pool is None or pool.id != body.id or not pool.spec.includes(node):

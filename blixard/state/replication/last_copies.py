@@ -27,7 +27,10 @@ def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
 
 
 def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
-    """Return whether a reachable third node has a replica at least as new as that on `node`."""
+    """Return whether the VM has another complete replica at least as new as that on `node`.
+
+    Replicas on unreachable nodes and on the VM's own node do not count.
+    """
     replica = vm.standby_on(node)
     assert replica is not None, "the caller has the VM from vms_replicated_on"
     return any(
@@ -58,8 +61,8 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
 def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
-    Those disks are either a replica or an old disk. An old disk counts until the VM's new node has
-    promoted its own replica.
+    Those disks are either a replica or an old disk. An old disk counts until the VM's failover is
+    complete.
     """
     reasons = {
         vm.name: reason

@@ -1,7 +1,7 @@
 """Rules for old disks: the files that a VM left on its previous node in a failover.
 
 The node moves those files out of the VM's paths ("sets them aside"). Old disks are kept until an
-operator deletes them. Their records outlive the VM and the node's membership, because a host that
+operator deletes them. Their records outlive the VM and the node's membership, because a node that
 joins again still has the files.
 """
 

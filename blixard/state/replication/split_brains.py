@@ -1,9 +1,8 @@
-"""Split brains: a guest kept running on its old host after its VM had failed over.
+"""Split brains: a guest kept running on its previous node after its VM had failed over.
 
-The finding is part of the old disk's record, because that disk has the diverged writes. The finding
-is reported until an operator deletes the disk.
-
-An old disk is the set of files that a VM left on its previous node in a failover.
+An old disk is the set of files that a VM left on its previous node in a failover. A split brain is
+noted in the old disk's record, because that disk has the diverged writes. The split brain is
+reported until an operator deletes the disk.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ def audit_fields(
 
 
 def unresolved(state: ClusterState) -> list[OldDiskRecord]:
-    """Return the old disks of split brains, on the nodes of the cluster."""
+    """Return the old disks that record a split brain, except those on removed nodes."""
     return [old for old in disks_using_space(state) if old.split_brain_at_ms is not UNSET]
 
 

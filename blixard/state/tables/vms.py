@@ -65,7 +65,7 @@ def _armed_index(
 ) -> vms_by_node.VmsByNode:
     """Return the index of armed VMs after a VM's record changes from `old` to `new`.
 
-    An *armed* VM is a VM that its node will fence if the node's lease expires.
+    A VM is *armed* if its node will stop the guest (fence it) when the node's lease expires.
     """
     index = state.armed_by_node
     if old is not None and old.is_armed:
@@ -76,7 +76,7 @@ def _armed_index(
 def with_loads(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> ClusterState:
-    """Return the state with a VM's load updated, for a change that is not in the VM's record."""
+    """Return the state with the nodes' loads adjusted, without changing any VM record."""
     return replace(state, **_load_fields(state, old_loads, new_loads))
 
 

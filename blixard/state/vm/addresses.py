@@ -123,7 +123,8 @@ def assign(
 ) -> tuple[ClusterState, str]:
     """Record the addresses that a VM's node has chosen, or had already assigned to the guest.
 
-    A VM on another node may have the same address. Both guests keep their addresses.
+    This rule checks for duplicates only on the VM's node. If a VM on a different node has the same
+    address, both VMs keep it.
     """
     vm = permits.require_vm(state, body.uuid)
     if vm.deleting or vm.revision != body.expect_revision:

@@ -2,8 +2,9 @@
 
 The state machine enforces these restrictions, so that they still hold if the copying node crashes.
 The source must stay on its node and keep its disks and snapshots. There are two kinds of clone. A
-plain clone copies the root disk's file, so its source must also stay off. A clone whose record has
-`cloning` set can include volumes or start from a snapshot, and its source's guest may run.
+plain clone copies the root disk's file, so its source must also stay off. The second kind has the
+`cloning` field set in its record. Such a clone can include volumes or start from a snapshot, and
+its source may keep running.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> 
 
 
 def disk_in_use_blocker(source: VmRecord) -> str:
-    """Return why the root disk is in use or does not hold the complete VM, or '' otherwise."""
+    """Return why a copy of the root disk would not be a consistent, complete VM, or ''."""
     if reason := _source_disk_blocker(source):
         return reason
     if source.state not in OFF_STATES:
@@ -161,7 +162,7 @@ def check_not_being_read(state: ClusterState, source: VmRecord) -> None:
 
 
 def volume_awaits_clone(state: ClusterState, volume: str) -> bool:
-    """Return whether the volume gets its file from a clone's copy.
+    """Return whether the volume belongs to an unfinished clone, which will supply its file.
 
     No empty file may be created for such a volume.
     """
@@ -214,9 +215,10 @@ def finish_clone(
 
 
 def release_cloned_volumes(state: ClusterState, clone: VmRecord, *, deleting: bool) -> ClusterState:
-    """Return the state in which the clone's volumes are reconciled again, or deleted.
+    """Increase the revisions of a clone's volumes, so that their node reconciles them again.
 
-    Deleting them ensures that an unfinished clone leaves no empty volumes behind.
+    :param deleting: also mark the volumes for deletion, so that an unfinished clone leaves no empty
+        volumes behind.
     """
     volumes = state.volumes
     for name in () if clone.cloning is UNSET else clone.cloning.volumes:

@@ -23,13 +23,13 @@ from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
 DELAYS_SECONDS = (1, 10, 20, 40, 80, 160, 300)
-"""The delay before the restart after the first crash in a row, the second, and so on."""
+"""The restart delays for consecutive crashes. The last delay applies to all further crashes."""
 STABLE_MS = 600_000
 """If a guest has run this long since its restart, the next crash gets the shortest delay again."""
 
 
 def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
-    """Return the VM after a report, with a crash recorded if the report shows one.
+    """Return `new`, with a crash recorded if its status report shows that the guest crashed.
 
     A restart that fails counts as a crash too, so that the node keeps trying.
     """
@@ -51,7 +51,7 @@ def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
 
 
 def pending_crash(vm: VmRecord) -> CrashRecord | None:
-    """Return the crash after which the VM waits for its restart, or None."""
+    """Return the VM's last crash if the restart is still pending, or None."""
     crash = vm.crash
     if crash is UNSET or crash.restarted or crash.power_generation != vm.power_generation:
         return None

@@ -88,7 +88,7 @@ def _check_fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleResult:
-    """Change a VM's spec or power state, unless the VM changed since the proposer's decision."""
+    """Change a VM's spec or power state, unless the VM has changed since the proposer read it."""
     vm = _require_undeleted_vm(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
@@ -281,7 +281,7 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
 
 
 def encrypt_user_data(state: ClusterState, command: c.Command, body: c.SealVm) -> RuleResult:
-    """Replace plaintext user-data with its sealed form. The guest sees no difference."""
+    """Replace plaintext user-data with its encrypted form. The guest sees no difference."""
     vm = permits.require_vm(state, body.uuid)
     if not vm.spec.user_data:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} has no unencrypted secret")

@@ -29,8 +29,8 @@ REVERT_GENERATIONS = 2
 """A revert advances the VM's counter of power requests (its power generation) by two.
 
 For the first generation, the node puts a marker into the libvirt domain's definition. For the
-second, the node performs the revert, which replaces the definition and so removes the marker. After
-a crash, the marker tells the node whether the revert has happened.
+second, the node performs the revert, which replaces the definition and so removes the marker. If
+the node crashes and then still finds the marker, the revert has not happened yet.
 """
 
 
@@ -131,7 +131,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> RuleResult:
-    """Record the node's result, unless a caller has changed the snapshot's state meanwhile."""
+    """Record a node's report on a snapshot, unless the snapshot's state has changed meanwhile."""
     vm = permits.require_vm(state, body.uuid)
     old = _require_snapshot(vm, body.snapshot.name)
     if old.state is not body.seen:

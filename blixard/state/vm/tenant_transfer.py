@@ -39,7 +39,10 @@ def images_left_behind(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[
 
 
 def transfer_blocker(state: ClusterState, vm: VmRecord) -> str:
-    """Return why the VM, given as its updated record, cannot be transferred, or '' if it can."""
+    """Return why the VM cannot be transferred, or '' if it can.
+
+    :param vm: the VM's record with the other changes of the same request already applied.
+    """
     if reason := busy_message(state, vm):
         return reason
     if vm.detaching is UNSET:

@@ -28,7 +28,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Rul
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> RuleResult:
-    """Grow a volume or request its move, if it has not changed since the proposer's decision."""
+    """Grow a volume or request its move to another pool, unless it was changed concurrently."""
     volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
@@ -44,7 +44,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
     if body.pool is not UNSET:
         volume = replace(volume, pool=body.pool or UNSET)
         if body.size_mib == volume.size_mib:
-            # Increase the VM's revision to wake the VM's worker, which moves the volume.
+            # Increase the VM's revision so that its node reconciles the VM and moves the volume.
             if (vm := state.vm_by_volume(volume.name)) is not None:
                 state = vm_table.put(state, replace(vm, revision=vm.revision + 1))
             return _put(state, _with_size(volume, body.size_mib)), volume.name
