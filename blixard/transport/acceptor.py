@@ -40,8 +40,8 @@ class Acceptor:
     class starts handshakes one at a time, only after the client has sent data, and leaves half of
     the time to other tasks.
 
-    Under load, loop iterations become long, and with one handshake at a time new clients would wait
-    for minutes. In that case, the class starts several handshakes together.
+    The exception is a busy event loop with long iterations. The class then starts several
+    handshakes together, because new clients would otherwise wait for minutes.
 
     :param protocol: creates the protocol from the client's address (empty on a Unix socket).
     :param handshake_seconds: how long a client may take to establish TLS.

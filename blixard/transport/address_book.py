@@ -15,8 +15,8 @@ class AddressBook:
     """Addresses (``HOST:PORT``) by node number.
 
     A node can have a registered address (from the table) and an announced address. The newer
-    address is tried first, and the other after a failure.
-    `on_unregistered` is called when a node was reached at an address that the table does not list.
+    address is tried first. If that attempt fails, the other address is tried. `on_unregistered` is
+    called when a node was reached at an address that the table does not list.
 
     :param registered: returns a node's address in the replicated table, or '' if there is none.
     """

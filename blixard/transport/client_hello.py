@@ -24,8 +24,8 @@ _DELEGATED_CREDENTIAL = 34
 def is_from_browser(data: bytes) -> bool:
     """Return whether a connection's first bytes are a browser's ClientHello.
 
-    The message may be incomplete. The cipher suites and the extension that identify a browser come
-    before the large key share, so they arrive in the first packet.
+    `data` may hold only the start of the ClientHello. The cipher suites and the extension that
+    identify a browser come before the large key share, so they arrive in the first packet.
     """
     if data[:1] != _HANDSHAKE_RECORD or data[5:6] != _CLIENT_HELLO:
         return False

@@ -47,7 +47,7 @@ class Endpoint(Protocol):
 
         :param inputs: the items that a BIDIRECTIONAL call sends after `request`; None for a
             SERVER_STREAM call. Items are consumed no faster than the server reads them, and the
-            handler is notified when they end.
+            server's handler is notified after the last item.
         :raises BlixardError: as `unary`, possibly after some items. An exception from `inputs`
             cancels the call and is raised unchanged.
         """

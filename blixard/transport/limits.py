@@ -44,7 +44,7 @@ class Limits:
     header_delay_seconds: float = 1.0
     """How long the response headers of a stream are held back to wait for the first item.
 
-    An immediate error, such as an unknown VM name, can then still be reported in the status.
+    An immediate error, such as an unknown VM name, can then still set the response's status code.
     """
 
     linger_seconds: float = 5.0

@@ -23,10 +23,11 @@ have any number.
 """
 
 ACCEPTED = b""
-"""The first frame of every response.
+"""The first frame that the accepting node sends on every stream.
 
-The frame means that the caller is admitted and that the frames of its previous stream have been
-processed. A MESSAGES stream also ends with this frame, to confirm that all messages were delivered.
+The frame means that the opening node is admitted. If the stream replaces an earlier stream, the
+earlier stream's frames have been processed. A MESSAGES stream also ends with this frame, to confirm
+that all messages were delivered.
 """
 
 
@@ -39,7 +40,10 @@ class PeerStream(Protocol):
 
     @property
     def is_superseded(self) -> bool:
-        """Whether a better connection now exists. If so, finish and open a new stream."""
+        """Whether a newer connection or a preferred transport to the node is now available.
+
+        If so, the owner should finish this stream and open a new stream.
+        """
 
     async def wait_accepted(self) -> None:
         """Wait until the peer admits this node.

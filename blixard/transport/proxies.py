@@ -23,8 +23,9 @@ class TrustedProxies:
     def caller_address(self, peer: str, forwarded_for: Iterable[str]) -> str:
         """Return the caller's address: the nearest hop that is not a trusted proxy.
 
-        Each proxy appends the address of its client. Entries before the first untrusted hop were
-        written by the caller and are ignored.
+        Each proxy appends the address of its client to X-Forwarded-For, so the entries are read
+        from right to left. Entries to the left of the caller's address are ignored, because the
+        caller could have forged them.
 
         :param peer: the source address of the connection.
         :param forwarded_for: the values of the X-Forwarded-For headers, in order.

@@ -1,7 +1,8 @@
 """Sends keepalive items on idle streams, because proxies close idle connections.
 
-A keepalive is an ordinary item without new information, so clients need no special handling. A
-blank line cannot serve as the keepalive, because existing clients would reject it as invalid JSON.
+A keepalive is an ordinary item without new information, so clients need no special handling. Over
+HTTP, each item is one line of JSON. A blank line cannot serve as the keepalive there, because
+existing clients would reject it as invalid JSON.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class StreamKeepalive:
     """Sends one stream's items, with keepalives in between. Must be closed.
 
     :param send_headers: sends the headers unless already sent.
-    :param write: sends an item. Both functions raise ConnectionError if the caller is gone.
+    :param write: sends an item. Like `send_headers`, raises ConnectionError if the caller is gone.
     """
 
     def __init__(

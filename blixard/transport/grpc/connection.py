@@ -36,7 +36,7 @@ class CallDetails(NamedTuple):
 
 
 class Connection(asyncio.Protocol):
-    """Implements `blixard.transport.grpc.http2.session.StreamListener`.
+    """A client connection. Implements `blixard.transport.grpc.http2.session.StreamListener`.
 
     :param find_handler: returns the handler of a call, or None.
     :param memory: this client's memory budget.
@@ -149,7 +149,7 @@ class Connection(asyncio.Protocol):
             self._loop.call_soon(self._process_frames)
 
     def flush(self) -> None:
-        """Schedule a write. All output produced until then is sent together."""
+        """Schedule a write. All output produced before the write runs is sent together."""
         if not self._flush_scheduled:
             self._flush_scheduled = True
             self._loop.call_soon(self._flush)

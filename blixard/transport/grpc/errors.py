@@ -24,8 +24,8 @@ _STATUS = {code: grpc.StatusCode[name] for code, name in GRPC_STATUS.items()}
 _CODE = {status: code for code, status in _STATUS.items()}
 
 # Third-party clients reject more than 8 KiB of trailing metadata and then do not report the call's
-# status either. The limits apply to the percent-encoded text, in which one character may take
-# twelve bytes.
+# status either. The two limits below apply to the percent-encoded text, in which one character may
+# take twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
 # The binary error details (google.rpc.Status) contain two more copies of the message, in base64. To
@@ -97,8 +97,8 @@ def current_status(call: Any) -> Any:
 
     If a write fails because the call has ended, grpc overwrites the call's status with INTERNAL.
     This function does not yield to the event loop, so that it reads the status before that can
-    happen. The coroutines `code`, `trailing_metadata` and `details` return without suspending once
-    the call has a status.
+    happen. No `await` is needed, because the coroutines `code`, `trailing_metadata` and `details`
+    return without suspending once the call has a status.
     """
     return grpc.aio.AioRpcError(
         _run_without_waiting(call.code()),
@@ -111,8 +111,9 @@ def current_status(call: Any) -> Any:
 def most_specific_status(statuses: Iterable[Any], raised: Any) -> Any:
     """Return the status that best explains why a call failed.
 
-    That is the first of `statuses`, skipping any INTERNAL status that grpc itself generated. If no
-    status remains, return `raised`.
+    `statuses` were recorded when the call ended, and `raised` is the error that grpc raised. The
+    first recorded status is returned, skipping any INTERNAL status that grpc itself generated. If
+    no status remains, `raised` is returned.
     """
     for status in statuses:
         trailing = dict(status.trailing_metadata() or ())

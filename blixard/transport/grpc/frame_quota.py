@@ -1,9 +1,9 @@
-"""Limits how many frames of one client are processed before other clients get a turn."""
+"""Limits how many HTTP/2 frames of one client are processed before other clients get a turn."""
 
 from __future__ import annotations
 
 FRAMES_SHARED = 32
-"""Frames per turn when several clients are active; typically 8 calls."""
+"""Frames per turn when several clients are active: about 8 calls, at 4 frames per call."""
 
 FRAMES_EXCLUSIVE = 128
 """Frames per turn for a single active client.

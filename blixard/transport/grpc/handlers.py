@@ -50,8 +50,8 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
     The handlers receive bytes and decode the messages themselves. If grpc decoded them, it would
     report a malformed message as an INTERNAL error.
 
-    :param keepalive: send keepalive items on idle streams, so that proxies do not close them. Not
-        needed between nodes, which use no proxy.
+    :param keepalive: send keepalive items on idle streams, so that proxies do not close them.
+        Connections between nodes pass no proxy and do not need them.
     """
 
     def __init__(

@@ -34,7 +34,7 @@ This size allows 40 MB/s at a round-trip time of 0.1 s.
 
 _FIRST_REQUEST_SECONDS = 1.0
 _MESSAGE_OVERHEAD_BYTES = 64
-"""Overhead charged per message, because a client can send very many empty messages."""
+"""Charged to the memory budget per message, so that a flood of empty messages also counts."""
 
 _log = structlog.get_logger(__name__)
 

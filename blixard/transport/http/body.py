@@ -75,7 +75,7 @@ def read_upload(
 async def _reject_text(
     parts: AsyncGenerator[bytes, None], content_type: str
 ) -> AsyncGenerator[bytes, None]:
-    """Yield a body with a text content type, and fail at the end if it really is text.
+    """Yield a body that has a text content type, and fail at the end if it had no NUL byte.
 
     curl sends the same content type for --data-binary and for -d. With --data-binary the file
     arrives intact, but -d drops NUL bytes and line ends. Every disk and archive contains a NUL

@@ -30,7 +30,7 @@ _WRONG_TYPE = re.compile(r"^Expected `(?P<right>[^`]+)`, got `(?P<wrong>[^`]+)`$
 
 
 class ErrorBody(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of ``error``. `code` is a value of Code."""
+    """The ``error`` field of an `ErrorReply`. `code` is a value of Code."""
 
     code: str
     message: str

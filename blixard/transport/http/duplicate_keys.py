@@ -1,6 +1,6 @@
 """Warns about duplicate keys in a JSON request. The last value of a key is used.
 
-RFC 8259 allows duplicates, and such requests have always been accepted, so they are not rejected.
+Such requests are not rejected, because RFC 8259 allows them and earlier versions accepted them.
 """
 
 from __future__ import annotations

@@ -81,8 +81,8 @@ class Handler:
                 reply = await self._serve(request, outcome)
             if isinstance(reply, web.WebSocketResponse):
                 # Close the WebSocket only after the call has been recorded in the metrics.
-                # Otherwise a successful call would count as failed if its client has already
-                # disconnected.
+                # Otherwise a client that disconnects during the close would make a successful call
+                # count as failed.
                 await reply.close()
             return reply
         except BlixardError as error:

@@ -1,4 +1,4 @@
-"""Generates the HTTP API's OpenAPI 3.1 document from the method table and the Structs.
+"""Generates the HTTP API's OpenAPI 3.1 document from the API's methods and message types.
 
 ``GET /openapi.json`` serves it; docs/openapi.json is a copy, which scripts/write-generated writes.
 """

@@ -1,8 +1,8 @@
 """Collects the validation rules of request fields for the OpenAPI document.
 
-The daemon validates requests with the same tables. The document cannot express rules that span
-several fields, or limits in bytes (a JSON schema counts characters). Only the daemon checks those
-rules, and responds with 400 if a request violates them.
+The rules come from the tables with which the daemon validates requests. The document cannot express
+rules that span several fields, or limits in bytes (a JSON schema counts characters). Only the
+daemon checks those rules, and responds with 400 if a request violates them.
 """
 
 from __future__ import annotations

@@ -152,6 +152,6 @@ def _error_of(
             f"the request line or a header is too long: at most {max_line} bytes for the request "
             f"line and {max_field} for a header"
         )
-    # The parser's message quotes the input, which may contain a token.
+    # Report only the error's type: the parser's message quotes the input, which may hold a token.
     kind = type(exc).__name__ if exc else "bad request"
     return BlixardError(Code.INVALID_ARGUMENT, f"this is not a valid HTTP request ({kind})")

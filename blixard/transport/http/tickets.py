@@ -28,9 +28,9 @@ TICKET_METHODS = (
 )
 """The methods that are served as a WebSocket.
 
-ReadVmConsole and Watch are not bidirectional. They are included because the web UI keeps them open.
-A browser opens only six HTTP/1.1 connections to a host, and WebSockets do not count toward that
-limit.
+ReadVmConsole and Watch are not bidirectional. They are included because the web UI keeps them open,
+which over plain HTTP/1.1 would use up a browser's six connections per host. WebSockets do not count
+toward that limit.
 """
 
 

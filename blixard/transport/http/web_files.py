@@ -1,6 +1,6 @@
 """Serves the files of the web UI under ``/ui/``.
 
-The files are the same for every cluster and contain no data, so they need no authentication.
+The files are the same for every cluster and hold no user data, so they need no authentication.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _FILE_PATH = re.compile(rf"{_SEGMENT}(/{_SEGMENT}){{0,9}}")
 _IMPORT_MAP = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
 
 # There is no Strict-Transport-Security header. That header would apply to all ports of the host,
-# and would keep a user from accepting the certificate of the cluster's own CA.
+# and would keep a user from dismissing the browser's warning about the cluster's own CA.
 _SECURITY_HEADERS = {
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",

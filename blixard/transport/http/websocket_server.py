@@ -1,8 +1,8 @@
 """The server side of a call over a WebSocket (RFC 6455) of JSON text messages.
 
-The request is in the query string, as for an upload. Each message is one item. An empty message
-from the client ends its input, because WebSockets have no half-close. The daemon ends the call with
-a close frame. If the call failed, the daemon first sends an error object.
+The call's request is in the query string of the handshake. Each message is one stream item. An
+empty message from the client ends its input, because WebSockets have no half-close. The server ends
+the call with a close frame. If the call failed, the server first sends an error object.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from blixard.transport.http.tickets import SUBPROTOCOL
 from blixard.transport.limits import Limits
 
 _PROBES = 3
-# The WebSocket accepts messages up to this multiple of the request size limit. An oversized message
-# is then read completely, and its sender receives an error that names the limit.
+# aiohttp closes the WebSocket if a message exceeds this multiple of the request size limit. The
+# margin lets `inputs` read an oversized message and reject it with an error that names the limit.
 _MAX_MESSAGE_FACTOR = 4
 
 
 class WebSocketCall:
-    """The daemon's side of one call. The request handler closes `reply` at the end.
+    """The server's side of one call. The request handler closes `reply` at the end.
 
     `client_closed` is true if the client closed the WebSocket after its last item, which cancels
     the call.

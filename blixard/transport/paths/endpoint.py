@@ -27,7 +27,7 @@ from blixard.transport.quic.engine.udp import Address
 
 STRANGERS_MAX = 64
 NEW_STRANGERS_PER_SECOND = 100
-"""The rate limit for unknown senders, because each new sender needs a costly key agreement.
+"""The rate limit for unknown senders ("strangers"). Each needs a costly key agreement.
 
 Direct and relayed packets are counted separately.
 """
@@ -83,7 +83,10 @@ class PathEndpoint:
             udp.on_packets, udp.on_packets_end = self._on_direct, self._end_burst
 
     def open_socket(self, receiver: Receiver) -> DatagramSocket:
-        """Attach a QUIC engine. A peer's address is `blixard.transport.paths.peer.virtual_host`."""
+        """Attach a QUIC engine, and return the virtual socket on which the engine sends.
+
+        The engine addresses each peer by its `blixard.transport.paths.peer.virtual_host`.
+        """
         self._receiver = receiver
         return _VirtualSocket(self._by_host)
 
@@ -204,7 +207,8 @@ class PathEndpoint:
     def _shared_relays(self, contact: Contact) -> Iterable[str]:
         """Return the relays on which the peer may be found.
 
-        A peer that has a relay of its own may also connect to this node's relays.
+        These are the peer's relays and this node's relays, to which the peer may also connect. A
+        peer without a relay of its own connects to no relay at all.
         """
         urls = (*contact.relays, *self.relays.access.urls) if contact.relays else ()
         return (url for url in dict.fromkeys(urls) if url in self.relays.clients)

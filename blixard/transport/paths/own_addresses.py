@@ -14,7 +14,7 @@ from blixard.transport.relay.discovery.client import AddressDiscovery
 
 INTERFACE_SECONDS = 10.0
 DISCOVERY_SECONDS = 25.0
-"""The interval between address queries to a relay.
+"""How often a relay is asked for the public address of this node's UDP port.
 
 The interval is short so that the NAT keeps the port's mapping.
 """

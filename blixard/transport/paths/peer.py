@@ -68,8 +68,8 @@ class Peer:
     """The direct and relayed paths to one peer.
 
     Until `configure` is called, the peer is a *stranger*: an unknown sender, such as a joining
-    host. This node sends a stranger only replies. The replies take the route on which the
-    stranger's last probe arrived.
+    host. This node does not probe a stranger, and only replies to it. The replies take the route on
+    which the stranger's last probe arrived.
 
     :raises ValueError: if `peer_id` is not a valid public key.
     """
@@ -158,7 +158,7 @@ class Peer:
         self._carriers.metrics.count_bytes(kind.value, direction, size)
 
     def on_probe(self, probe: Probe, route: Route) -> None:
-        """Answer a probe. Try the probe's route and the addresses that the probe announces."""
+        """Answer the peer's probe, then probe its route and the addresses that it announces."""
         observed = route.address if route.kind is PathKind.DIRECT else ""
         self.send_control(Answer(probe.nonce, observed), route)
         if self.is_stranger:
@@ -198,7 +198,7 @@ class Peer:
             self._tick()
 
     def announce_addresses(self) -> None:
-        """Send this node's addresses to the peer now, so that both start hole punching together."""
+        """Send this node's addresses to the peer now, so that both nodes start hole punching."""
         if self._state.working is not None:
             self._probe(self._state.working)
 

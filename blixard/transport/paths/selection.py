@@ -3,7 +3,7 @@
 A direct path leads to a UDP address of the peer, and a relayed path leads through a relay server.
 Both kinds are treated alike: a path works if the peer answers probes on it. The probes also perform
 NAT hole punching. Both peers probe each other's addresses at an interval that is shorter than the
-lifetime of a NAT mapping, so the two sides need no further coordination.
+lifetime of a NAT mapping, so the peers need no further coordination.
 
 All times are seconds on the same clock.
 """
@@ -18,7 +18,7 @@ from typing import NamedTuple
 from blixard.model.transport import PathKind
 
 BUSY_PROBE_SECONDS = 0.2
-"""The probe interval of a path that carries data while another path could take over."""
+"""The probe interval of the path that carries data, if a second path works as a fallback."""
 RETRY_PROBE_SECONDS = 0.4
 """The probe interval after an unanswered probe.
 
@@ -30,7 +30,7 @@ FAST_RETRIES = 10
 """After this many unanswered probes, a path is probed only every `KEEPALIVE_SECONDS`."""
 
 SUSPECT_SECONDS = 0.25
-"""If an answer is overdue by this time, data is also sent on a second path.
+"""If the answer to a probe is this many seconds late, data is also sent on a second path.
 
 A broken path interrupts traffic for about this time plus `BUSY_PROBE_SECONDS`. That sum must stay
 well below Raft's election timeout of 1 s.
@@ -42,7 +42,10 @@ FAILED_PROBES = 4
 If only the time counted, a stall of this process would be mistaken for a failed path.
 """
 HOLD_SECONDS_MAX = 60.0
-"""The longest time that a direct path must keep working to be preferred again after failures."""
+"""The upper limit of the hold time.
+
+After a failure, a direct path must work for the hold time before it is preferred to a relay again.
+"""
 
 LEARNED_SECONDS = 600.0
 """How long a route that was learned from the peer is kept.
@@ -92,7 +95,7 @@ class Selection:
 
 
 def with_configured(state: Selection, routes: Collection[Route], now: float) -> Selection:
-    """Return the state with `routes` as the only configured routes, which never expire."""
+    """Return the state in which `routes` never expire, and all other routes count as learned."""
     paths = {
         route: replace(path, expires_at=min(path.expires_at, now + LEARNED_SECONDS))
         for route, path in state.paths.items()

@@ -28,8 +28,8 @@ class SharedUdpPort:
     """One bound socket. Path packets go to `on_packets`, and QUIC datagrams go to the listener.
 
     Path packets use the QUIC listener's port, so that one firewall rule covers both kinds of
-    traffic. A node can then also send path packets to the address that the cluster state already
-    lists for another node.
+    traffic. Sharing the port also means that a node's address in the cluster state is valid for
+    path packets too.
     """
 
     def __init__(self, sock: socket.socket) -> None:
@@ -40,8 +40,8 @@ class SharedUdpPort:
         """Filters that see each QUIC datagram before the listener does.
 
         A filter returns True if it has handled the datagram, and the listener then does not receive
-        that datagram. The code that asks a relay for this node's public address receives the
-        replies this way.
+        that datagram. Address discovery, which asks a relay for this node's public address, uses a
+        filter to receive the relay's replies.
         """
         self._listener: Receiver | None = None
         self._socket = UdpSocket(

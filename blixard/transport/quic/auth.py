@@ -1,4 +1,4 @@
-"""Authenticates QUIC callers by node certificate, client certificate or an additional token."""
+"""Identifies QUIC callers by their node or client certificate, or by a token if they add one."""
 
 from __future__ import annotations
 

@@ -36,9 +36,8 @@ class QuicClient:
     :param token: an API token. Without a token, the certificate identifies the caller.
     :param caller: the caller's self-reported name.
     :param incarnation: the cluster incarnation, if the caller is a node.
-    :param principal: the identity of the caller on whose behalf a node calls, encoded in
-        MessagePack.
-    :param address: that caller's address.
+    :param principal: the original caller's identity in MessagePack, if a node forwards the call.
+    :param address: the original caller's address.
     """
 
     def __init__(

@@ -43,7 +43,7 @@ class ConnectionPool:
     async def open(self, alpn: str, framed: FramedStream) -> None:
         """Open a stream for `framed`.
 
-        :raises NotSent: if connecting fails. The code is that of the error from `Engine.connect`.
+        :raises NotSent: if connecting fails. The error code comes from `Engine.connect`.
         """
         while not self.try_open(alpn, framed):
             task = self._connecting.get(alpn)

@@ -24,11 +24,12 @@ BLOCKED_WRITER_BYTES = 2 * MIB
 
 
 class FramedStream:
-    """The Reader of one stream. Supports one reading and one writing coroutine at a time.
+    """Reads and writes one stream. Supports one reading and one writing coroutine at a time.
 
-    Received data stays unparsed in a buffer until the application reads it. The peer gets more flow
-    control credit only after that read. If the application stops reading, at most one flow control
-    window plus one frame is buffered.
+    This class implements `blixard.transport.quic.ports.Reader`. Received data stays unparsed in a
+    buffer until the application reads it. The peer gets more flow control credit only after that
+    read. If the application stops reading, at most one flow control window plus one frame is
+    buffered.
 
     :param on_reset: called when the peer aborts the stream or the connection ends.
     :param budget: the budget charged for the call's buffered data. None disables accounting.
@@ -158,7 +159,7 @@ class FramedStream:
 
         :param timeout_seconds: seconds to wait before resetting the stream. None waits
             indefinitely.
-        :raises BlixardError: `error`, or RESOURCE_EXHAUSTED if the memory budget is exceeded.
+        :raises BlixardError: `self.error`, or RESOURCE_EXHAUSTED if the memory budget is exceeded.
         :raises ConnectionError: if the peer stops reading.
         """
         if self.error is not None:
@@ -239,8 +240,8 @@ class FramedStream:
             budget.charge(count)
         except BlixardError as error:
             self._budget_error = error
-            # A negative release charges the bytes despite the limit. That keeps the balance
-            # correct, because `discard_input` releases these bytes.
+            # `discard_input` will release these bytes, although charging them has failed. To keep
+            # the balance correct, force the charge with a negative release.
             budget.release(-count)
             self.discard_input()
 

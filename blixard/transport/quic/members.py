@@ -53,9 +53,9 @@ class QuicPeers:
         self._pools: dict[int, tuple[str, ConnectionPool]] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
-        """Return an endpoint whose calls carry the identity of the caller of `call`.
+        """Return an endpoint that calls node `to` on behalf of the client that made `call`.
 
-        If `call` is None, the calls carry this node's identity.
+        If `call` is None, the endpoint uses this node's own identity.
         """
         connections = self._pool_for(to)
         if call is None:

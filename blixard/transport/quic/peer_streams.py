@@ -37,7 +37,7 @@ _log = structlog.get_logger(__name__)
 class QuicPeerStream:
     """Implements `blixard.transport.peer_streams.PeerStream`.
 
-    :param is_current: returns whether `connections` are still the current connections to the node.
+    :param is_current: returns False once a newer pool has replaced `connections`.
     """
 
     def __init__(
@@ -172,7 +172,7 @@ class PeerStreamServer:
     def close(self) -> None:
         """Close all connections, because peer streams never end on their own.
 
-        Until this node has stopped, the peers send their remaining Raft messages over gRPC.
+        Called at shutdown. The peers then send Raft messages over gRPC until this node has stopped.
         """
         for connection in tuple(self._connections):
             connection.close(reason="the node is shutting down")

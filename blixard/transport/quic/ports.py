@@ -43,10 +43,9 @@ class Stream(Protocol):
     def write(self, data: bytes, *, end: bool = False) -> bool:
         """Send bytes. Return False if the writer should wait for `Reader.on_writable`.
 
-        After the last write, False means that a large amount of data is still unacknowledged.
-        `Reader.on_writable` is then called when nearly all data is acknowledged. Data is buffered
-        until it is acknowledged, so ignoring False costs memory. Writing to a broken stream does
-        nothing.
+        Data is buffered until it is acknowledged, so ignoring False costs memory. The last write
+        (`end`) also returns False if much data is still unacknowledged. `Reader.on_writable` is
+        then called when nearly all data is acknowledged. Writing to a broken stream does nothing.
         """
         ...
 
@@ -106,10 +105,9 @@ class Engine(Protocol):
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
         """Connect to a peer whose certificate contains `server_name`.
 
-        A node's certificate contains two names: one derived from its node number
-        (`NodeIdentity.host`) and one from its peer ID, which is its Ed25519 public key
-        (`blixard.security.peer_id.host_of`). Pass the second name to verify a peer ID regardless of
-        the address.
+        A node's certificate contains two names: `NodeIdentity.host`, derived from the node number,
+        and `blixard.security.peer_id.host_of`, derived from the peer ID (the node's Ed25519 public
+        key). Pass the latter as `server_name` to verify a peer ID regardless of the address.
 
         :raises BlixardError: UNAVAILABLE if the peer does not respond; UNAUTHENTICATED if either
             side refuses the other's certificate; UNSUPPORTED if the peer does not know the ALPN; or

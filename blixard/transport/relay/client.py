@@ -148,7 +148,7 @@ class RelayClient:
         while True:
             started_at = loop.time()
             error = await self._run_connection()
-            # A connection that fails at once does not reset the delay, to avoid a reconnect loop.
+            # A short-lived connection does not reset the backoff, to avoid a tight reconnect loop.
             was_stable = self.state.connected and loop.time() - started_at > backoff
             if was_stable or loop.time() < restart_ends_at:
                 backoff = settings.retry_seconds

@@ -29,8 +29,8 @@ PING_BYTES = 8
 _ID_END = 1 + 32
 _DATAGRAM_HEADER_BYTES = _ID_END + 1
 _BATCH_HEADER_BYTES = _DATAGRAM_HEADER_BYTES + 2
-# The longest datagram that an iroh relay can forward. When iroh sends a frame, it applies the limit
-# for the body to the entire frame, including the type byte.
+# The longest datagram that an iroh relay can forward. When iroh sends a frame, it applies
+# `BODY_BYTES_MAX` to the entire frame, so the type byte is subtracted here too.
 DATAGRAM_BYTES_MAX = BODY_BYTES_MAX - _BATCH_HEADER_BYTES
 _NO_ECN = b"\0"
 _SIGNATURE_BYTES = 64

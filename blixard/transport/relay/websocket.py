@@ -79,7 +79,7 @@ class Outbox:
         return self._queue.size
 
     def put(self, peer_id: str, frame: bytes) -> None:
-        """Queue a datagram frame from or for a peer."""
+        """Queue a datagram frame. `peer_id` is its source (relay side) or destination (client)."""
         if dropped := self._queue.put(peer_id, frame):
             self._on_drop(dropped)
         self._not_empty.set()

@@ -47,9 +47,9 @@ class CallAttempts:
         """Start an attempt on the next working transport, or on the last remaining transport.
 
         If the node has not replied on a transport recently, that transport is probed before use.
-        The last remaining transport is never probed. Some calls cannot be retried: uploads, and
-        calls that change the remote node's local, unreplicated state (`Effect.LOCAL`). For those
-        calls, the transport is probed even after a recent reply.
+        Some calls cannot be retried: uploads, and calls that change the remote node's local,
+        unreplicated state (`Effect.LOCAL`). For those calls, the transport is probed even after a
+        recent reply. The last remaining transport is never probed, because there is no alternative.
         """
         link = self._links[self._remaining.pop(0)]
         cannot_retry = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD

@@ -19,11 +19,11 @@ class Circuit:
     """The state of a circuit breaker.
 
     `since` is the time of the last state change. `last_reply_at` is the time of the last reply, or
-    None if there was no reply or a reply is overdue.
+    None if there was no reply since the last timeout or failure.
 
     `failures` counts how often the circuit has opened. The count restarts only after the circuit
-    has stayed closed for `BACKOFF_SECONDS_MAX`. The backoff therefore also grows if probes succeed
-    but calls fail.
+    has stayed closed for `BACKOFF_SECONDS_MAX`. The backoff doubles with this count, so it also
+    grows if probes succeed but calls fail.
     """
 
     state: CircuitState = CircuitState.CLOSED

@@ -29,7 +29,7 @@ from blixard.transport.unreachable import Unreachable
 _HEALTH_CHECK = method("ClusterService", "HealthCheck")
 
 UNSUPPORTED_SECONDS = 60.0
-"""How long a service's calls avoid a transport on which the node does not offer that service."""
+"""How long to remember that the node does not offer a service over this transport."""
 
 _log = structlog.get_logger(__name__)
 
@@ -51,7 +51,7 @@ class ProbeTimeouts:
 class Link:
     """The health of one transport to one node, as observed by calls and probes.
 
-    :param probe_endpoint: returns an endpoint for this node's own calls, which the probes use.
+    :param probe_endpoint: returns the endpoint on which probes (health check calls) are sent.
     :param on_change: called when `connected` changes. `connected` means that the node has replied
         and no call has failed since.
     """

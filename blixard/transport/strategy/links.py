@@ -16,8 +16,8 @@ class NodeLinks:
     """The health of each transport to one node, kept across calls.
 
     :param node: the other node's name for logs.
-    :param probe_endpoints: for each transport to the node, a factory of endpoints for this node's
-        own calls.
+    :param probe_endpoints: for each transport, a function that returns the endpoint on which probes
+        (health check calls) are sent.
     """
 
     def __init__(

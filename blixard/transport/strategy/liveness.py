@@ -20,7 +20,8 @@ _log = structlog.get_logger(__name__)
 async def await_while_reachable(link: Link, call: Awaitable[T]) -> T:
     """Await a call while probing the node.
 
-    The probes detect an unresponsive node sooner than the transport, which needs several seconds.
+    The probes detect an unresponsive node sooner than the transport's own timeout, which takes
+    several seconds.
 
     :raises Unreachable: if the call has no reply and the node does not respond to a probe.
     """

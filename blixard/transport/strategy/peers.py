@@ -23,9 +23,9 @@ class PeerTransport(Protocol):
     """One transport to the other nodes, addressed by node number."""
 
     def endpoint(self, to: int, call: Call | None) -> Endpoint:
-        """Return an endpoint whose calls carry the identity of the caller of `call`.
+        """Return an endpoint that calls node `to` on behalf of the client that made `call`.
 
-        If `call` is None, the calls carry this node's identity.
+        If `call` is None, the endpoint uses this node's own identity.
 
         An endpoint is created per call and is not closed afterwards.
 
@@ -35,7 +35,7 @@ class PeerTransport(Protocol):
 
 
 class RelayedTransport(PeerTransport, Protocol):
-    """QUIC that can send through a relay. Replaces plain QUIC if either node has a relay.
+    """QUIC with relay support. Replaces plain QUIC if this node or the remote node has a relay.
 
     A relay is a server that forwards packets between nodes behind NAT.
     """

@@ -30,8 +30,9 @@ def first_verified(links: NodeLinks, preferred: TransportOrder) -> TransportKind
 class VerifiedStream:
     """A peer stream that opens only on a transport on which the node is known to reply.
 
-    A NAT drops TCP connections silently, so trying gRPC first would delay Raft by many seconds.
-    Call `wait_accepted` before any other method except `close`.
+    The node may be behind a NAT, which drops incoming TCP connections silently. Trying gRPC first
+    would then delay Raft by many seconds. Call `wait_accepted` before any other method except
+    `close`.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class VerifiedStream:
 
 
 class StreamsByMember:
-    """Opens each peer stream with one of two transports, depending on the member."""
+    """Opens each peer stream with one of two transports, depending on the remote node."""
 
     def __init__(
         self, condition: Callable[[int], bool], if_true: PeerStreams, if_false: PeerStreams

@@ -27,9 +27,9 @@ _GRPC, _IROH = TransportKind.GRPC, TransportKind.IROH
 class Rules:
     """The operator's settings ``transport.mode`` and ``transport.strategy``.
 
-    `relayed` is set separately for each other node. The value is true if either node has a relay, a
-    server that forwards packets between nodes behind NAT. QUIC is then available in every mode,
-    because gRPC may be unable to reach the node.
+    `relayed` is set separately for each remote node. The value is true if this node or the remote
+    node has a relay, a server that forwards packets between nodes behind NAT. QUIC is then
+    available in every mode, because gRPC may be unable to reach the remote node.
     """
 
     mode: TransportMode = TransportMode.GRPC

@@ -24,7 +24,7 @@ HEADER_BLOCK_BYTES_MAX = 64 * 1024
 EMPTY_FRAMES_MAX = 10_000
 """Maximum number of frames without payload between two calls of `FrameBuffer.reset_counters`.
 
-Pings and resets count as such frames.
+Payload here means a call's headers or data, so pings and stream resets count toward this limit.
 """
 
 _PREFACE_BYTES = 24

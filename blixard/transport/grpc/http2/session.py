@@ -44,9 +44,9 @@ _KEEPALIVE_PING, _GOAWAY_PING = b"blixard?", b"blixard!"
 # At debug level hpack logs every header, including tokens.
 logging.getLogger("hpack").setLevel(logging.INFO)
 
-# h2 calls repr on every received frame for a trace log, even though that log is disabled. The
-# default repr is slow, because it converts the complete payload to hexadecimal in order to show 20
-# digits.
+# Give frames a cheap repr. h2 calls repr on every received frame for a trace log, even though that
+# log is disabled. The original repr converts the complete payload to hexadecimal in order to show
+# 20 digits.
 type.__setattr__(Frame, "__repr__", object.__repr__)
 
 
@@ -60,7 +60,7 @@ class StreamListener(Protocol):
         """Handle data on a stream. `stream.ended` is true if this is the last data."""
 
     def on_reset(self, stream: Stream) -> None:
-        """Handle a stream that the client has reset, or has not read for too long."""
+        """Handle a stream that the client has reset, or whose response it has stopped reading."""
 
     def on_drained(self, stream: Stream) -> None:
         """Handle a stream whose buffered output has been sent."""
@@ -225,7 +225,7 @@ class Session:
         return not self._streams
 
     def output(self, max_bytes: int) -> bytes:
-        """Return the bytes to write now, including about `max_bytes` bytes of stream data.
+        """Return the bytes to write now: control frames, and up to about `max_bytes` of data.
 
         The streams are served round robin.
         """

@@ -1,6 +1,7 @@
 """Streams committed entries from a Raft member to an agent node, and serves read indexes.
 
-An agent node copies the log without being a Raft member.
+An agent node copies the log without being a Raft member. For a linearizable read, the agent node
+asks a member for a read index.
 """
 
 from __future__ import annotations

@@ -70,8 +70,8 @@ class TrafficClass(Enum):
 class Connection:
     """A channel to one node.
 
-    `is_superseded` is true once the channel has been replaced, for example because the node has a
-    new address or this node has a new certificate.
+    `is_superseded` is true once the channel has been replaced, for example because the remote node
+    has a new address or the local node has a new certificate.
     """
 
     channel: Any
@@ -124,8 +124,8 @@ class Channels:
     def connection_to(self, member: int, traffic_class: TrafficClass) -> Connection:
         """Return the connection to a node.
 
-        :raises BlixardError: UNAVAILABLE if the node's address is not known, or is the same as this
-            node's address. Nodes behind different NATs can have the same private address.
+        :raises BlixardError: UNAVAILABLE if the remote node's address is not known, or equals the
+            local node's address. Nodes behind different NATs can have the same private address.
         """
         target = self._find_address(member)
         connection = self._connections.get((member, traffic_class))

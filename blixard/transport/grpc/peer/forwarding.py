@@ -40,9 +40,9 @@ class Forwarder:
                 yield item
 
     def endpoint(self, to: int, call: Call | None) -> GrpcClient:
-        """Return an endpoint whose calls carry the identity of the caller of `call`.
+        """Return an endpoint that calls node `to` on behalf of the client that made `call`.
 
-        If `call` is None, the calls carry this node's identity.
+        If `call` is None, the endpoint uses this node's own identity.
         """
         connection = self._channels.connection_to(to, TrafficClass.BULK)
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata

@@ -42,7 +42,7 @@ class HandshakeTracker:
         now = asyncio.get_running_loop().time()
         last_call_at = self._seen.get(address)
         if last_call_at is None or now - last_call_at > _SAME_CONNECTION_SECONDS:
-            # A call on an old, idle connection is also counted as a newly authenticated connection.
+            # The first call after a long pause looks like a new connection, even on an old one.
             # Cap the count at the number of pending connections. Otherwise the surplus would make a
             # later failed handshake count as authenticated.
             self._authenticated = min(self._authenticated + 1, self._pending)

@@ -47,8 +47,8 @@ class PeerCallbacks:
       cluster state, every node counts as a member.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
     - `is_relayed`: whether this node or the given node has a relay.
-    - `on_refusal`: called with the reason (see `blixard.transport.admission`) for each refused
-      caller, for ``blixard_peers_refused_total``.
+    - `on_refusal`: called for each refused caller, with a reason from
+      `blixard.transport.admission`. Feeds the metric ``blixard_peers_refused_total``.
     """
 
     is_member: Callable[[str, int], bool]
@@ -64,10 +64,10 @@ def _log_failure(error: BaseException) -> None:
 class PeerNetwork:
     """A node's connections to other nodes. Implements `blixard.consensus.raft.ports.Network`.
 
-    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which the owner may
-    replace before calling `listen`. `serve_stream` serves incoming peer streams from any transport.
-    `forwarder` forwards API calls for `blixard.services.routing.Router`. `addresses` tracks the
-    other nodes' addresses.
+    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which defaults to gRPC
+    and may be replaced before `listen` is called. `serve_stream` serves incoming peer streams from
+    any transport. `forwarder` forwards API calls for `blixard.services.routing.Router`. `addresses`
+    tracks the other nodes' addresses.
 
     :param address: this node's advertised ``HOST:PORT``.
     :param on_failure: called with an unexpected exception. After such an exception, this node might

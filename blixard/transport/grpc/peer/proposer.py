@@ -125,7 +125,8 @@ class Proposer:
     async def _run_stream(self) -> None:
         """Open a stream and send proposals on it.
 
-        Return when a better connection to the node exists, so that the caller opens a new stream.
+        Return once the stream's connection has been superseded and all sent proposals are answered.
+        The caller then opens a stream on the new connection.
 
         :raises BlixardError: on failure.
         """

@@ -95,7 +95,8 @@ class Sender:
     async def _run_stream(self) -> None:
         """Open a stream and send messages on it.
 
-        Return when a better connection to the node exists, so that the caller opens a new stream.
+        Return once the stream's connection has been superseded, for example after an address
+        change. The caller then opens a stream on the new connection.
 
         :raises BlixardError: if the stream fails.
         """

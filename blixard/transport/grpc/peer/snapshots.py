@@ -27,7 +27,7 @@ _offset_decoder = msgspec.msgpack.Decoder(int)
 
 
 async def send(streams: PeerStreams, to: int, message: Message, snapshot: SnapshotFile) -> None:
-    """Send a snapshot's data and SNAP message to a node, resuming an interrupted transfer.
+    """Send a snapshot and its Raft message (SNAP) to a node, resuming an interrupted transfer.
 
     Holds one piece in memory at a time, plus socket buffers.
     """

@@ -73,7 +73,8 @@ class Bbr(QuicCongestionControl):
         self._previous_best = 0.0
         self._rounds_without_growth = 0
         self._cycle_index = 0
-        # The current round, which ends with the ACK of a packet sent after the round began.
+        # The current round (one round trip). The round ends with the ACK of a packet that was sent
+        # after the round began.
         self._round_started_at = 0.0
         self._round_end_packet = 0
         self._next_packet = 0
@@ -89,17 +90,17 @@ class Bbr(QuicCongestionControl):
         self._budget_updated_at = 0.0
         self._resumes_at = 0.0
         self.large_datagram_losses = 0
-        """The number of loss events for large datagrams since such a datagram was acknowledged.
+        """How often large datagrams were lost since the last ACK of a large datagram.
 
         A datagram is large if it exceeds QUIC's minimum size. MTU probes, which exceed
         `datagram_size`, are not counted.
         """
 
     def on_batch_built(self, *, app_limited: bool) -> None:
-        """Record that a batch of packets was built and counted.
+        """Release the pacing budget that `update_after_send` reserved for a batch of packets.
 
-        :param app_limited: the sender ran out of data, so this round is application-limited and its
-            delivery rate may be below the path's capacity.
+        :param app_limited: whether the sender ran out of data. If so, this round's delivery rate
+            may be below the path's capacity.
         """
         self._reserved_bytes = 0
         self._app_limited = self._app_limited or app_limited

@@ -34,7 +34,7 @@ _CODES = tuple(Code)
 
 
 def refusal_code(error: BlixardError) -> int:
-    """Return the close code for a connection that `accept` refuses with `error`."""
+    """Return the close code for a connection that the application refuses with `error`."""
     return _REFUSAL_BASE + _CODES.index(error.code)
 
 

@@ -36,10 +36,10 @@ from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetToke
 logging.getLogger("quic").setLevel(logging.CRITICAL)
 
 _MTU_RESET_THRESHOLD = 2
-"""The threshold at which the MTU falls back to the minimum.
+"""How many failures make the MTU fall back to the minimum.
 
-Two counters are compared with the threshold: consecutive probe timeouts (PTO, RFC 9002), and losses
-of large datagrams.
+The MTU falls back after this many consecutive retransmission timeouts (PTO, RFC 9002), or after
+more than this many losses of large datagrams.
 """
 
 _CREDIT_STEPS = 4
@@ -133,7 +133,7 @@ class CoreConnection(DelayedAckConnection):
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether both sides know that the handshake is complete."""
+        """Whether client and server both know that the handshake is complete."""
         return self._handshake_confirmed
 
     @property
@@ -178,7 +178,7 @@ class CoreConnection(DelayedAckConnection):
         return len(stream.sender._buffer) if stream is not None else 0
 
     def credit(self, stream_id: int, count: int) -> bool:
-        """Grant the peer `count` more bytes. Return whether an update should be sent now."""
+        """Grant the peer `count` more bytes. Return whether to send a flow control update now."""
         total = self._local_max_data
         total.value += count
         due = total.value - total.sent >= self._credits[0][1]
@@ -227,7 +227,7 @@ class CoreConnection(DelayedAckConnection):
         self._apply_mtu()
 
     def _check_mtu(self) -> None:
-        """Fall back to the minimum datagram size if long datagrams do not arrive."""
+        """Fall back to the minimum datagram size if large datagrams do not arrive."""
         control = self._congestion_control
         lost = control.large_datagram_losses if isinstance(control, Bbr) else 0
         if self._loss._pto_count >= _MTU_RESET_THRESHOLD or lost > _MTU_RESET_THRESHOLD:
@@ -243,8 +243,8 @@ class CoreConnection(DelayedAckConnection):
     def _is_stream_credit_due(self, stream: QuicStream) -> bool:
         return stream.max_stream_data_local - stream.max_stream_data_local_sent >= self._stream_step
 
-    # These methods are overridden because aioquic doubles the connection and stream flow control
-    # limits as data arrives, even if the application does not read the data.
+    # The methods below send only the credit that was granted. aioquic's versions double the flow
+    # control limits as data arrives, even if the application does not read the data.
 
     def _write_connection_limits(self, builder: QuicPacketBuilder, space: QuicPacketSpace) -> None:
         for limit, step in self._credits:

@@ -1,8 +1,8 @@
 """Drives one QUIC connection: delivers received data to stream readers and sends their output.
 
 A burst of received datagrams is processed completely before anything is sent, so that responses
-share datagrams. If there are many responses, they are sent in batches, so that the peer need not
-wait for the last response.
+share datagrams. The exception is a burst with many responses. These are sent in several batches, so
+that the first responses do not wait for the last.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ class Link:
         peer's streams, or None to reset those streams. If it raises a BlixardError, the connection
         is closed with the error's message.
     :param on_closed: called when the connection becomes unusable. `termination` has the reason.
-    :param on_handshake_done: called once, when the connection is established or its state is
-        discarded.
+    :param on_handshake_done: called once, when the connection is established, or when it is
+        discarded after a failed handshake.
     """
 
     certificate: x509.Certificate
@@ -245,7 +245,8 @@ class Link:
         if now - self._timer_at > _STALL_SECONDS:
             # The process was stalled. Wait briefly so that queued datagrams are read first.
             # Otherwise the connection could time out although the peer has responded. Wait only
-            # once: on an overloaded host every timer is late, and nothing would be retransmitted.
+            # once: on an overloaded host every timer is late, so repeated waits would postpone
+            # retransmissions forever.
             self._timer_at = now + _CATCH_UP_SECONDS
             self._timer = self._loop.call_at(self._timer_at, self._handle_timer)
         else:

@@ -18,7 +18,7 @@ class Settings:
     """
 
     connect_seconds: float = 10.0
-    """How long a handshake may take, on both sides."""
+    """How long a handshake may take, for both incoming and outgoing connections."""
 
     idle_seconds: float = 6.0
     """The idle time after which a connection is closed."""

@@ -1,6 +1,7 @@
 """Adds a fast path to aioquic's connection for small calls, whose streams fit into one frame.
 
-aioquic scans every open stream for each packet, and creates six objects for each frame.
+Such a stream is called *short*. aioquic's normal path is slow for these streams: it scans every
+open stream for each packet, and creates six objects for each frame.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class ShortStreamConnection(BulkConnection):
         return len(self._short_streams)
 
     def short_stream_datagrams(self, now: float) -> list[tuple[bytes, Any]]:
-        """Return datagrams with only the short streams. `datagrams_to_send` must follow."""
+        """Return datagrams with only the short streams. Call `datagrams_to_send` for the rest."""
         self._short_streams_only = True
         try:
             return self.datagrams_to_send(now)

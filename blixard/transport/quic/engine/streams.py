@@ -12,9 +12,11 @@ from blixard.transport.quic.engine.stream import CoreStream
 from blixard.transport.quic.ports import Reader, Stream
 
 FINAL_UNACKED_BYTES = KIB * 64
-"""After its last write, a writer waits if at least this many bytes are unacknowledged.
+"""The backpressure threshold for a stream's last write.
 
-The writer is notified once the unacknowledged bytes have fallen to half of this value.
+Data stays in memory until it is acknowledged. If at least this many bytes are unacknowledged, the
+writer is told to wait, so that it can account for that memory and time out a peer that stops
+reading. The writer is notified once the unacknowledged bytes have fallen to half of this value.
 """
 
 SHORT_STREAM_BATCH = 32
@@ -178,4 +180,5 @@ class StreamTable:
 
     def _remove_if_done(self, stream: CoreStream) -> None:
         if stream.fin_received and stream.fin_sent and stream.id in self._open:
-            del self._open[stream.id]  # `notify_writable` may still notify the writer
+            # A waiting writer is still notified, because its stream stays in `_blocked`.
+            del self._open[stream.id]

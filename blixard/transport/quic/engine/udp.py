@@ -45,7 +45,7 @@ class UdpSocket:
     """One bound socket on the running loop.
 
     :param on_datagrams: called with each burst from one sender.
-    :param on_burst_end: called after each round of reads.
+    :param on_burst_end: called after the last of the bursts that were read in one wakeup.
     :param on_port_unreachable: called with an address that returned ICMP "port unreachable".
     """
 
@@ -84,8 +84,8 @@ class UdpSocket:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         self._can_segment = _can_segment(sock)
         # uvloop permanently stops watching a socket that has a pending error. uvloop is therefore
-        # given these epoll objects to watch instead of the socket. `_readable` signals that the
-        # socket is readable, and `_writable` that the socket is writable.
+        # given these epoll objects to watch instead of the socket. Each epoll object becomes
+        # readable when the socket is ready: `_readable` for reading, and `_writable` for writing.
         self._readable, self._writable = select.epoll(), select.epoll()
         self._readable.register(sock.fileno(), select.EPOLLIN)
         self._loop.add_reader(self._readable.fileno(), self._read)

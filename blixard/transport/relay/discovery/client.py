@@ -59,8 +59,8 @@ class AddressDiscovery:
     async def discover(self, server: Address, timeout_seconds: float = 3.0) -> tuple[str, int]:
         """Return the IP address and port from which the relay receives the socket's datagrams.
 
-        :param server: the relay's IP address and discovery port, in the socket's own form. For
-            example, a dual-stack socket needs ``::ffff:a.b.c.d``.
+        :param server: the relay's IP address and discovery port, in the socket's address family.
+            For example, a dual-stack socket needs ``::ffff:a.b.c.d``.
         :raises BlixardError: UNAVAILABLE if the relay does not answer or the handshake fails.
         """
         loop = asyncio.get_running_loop()

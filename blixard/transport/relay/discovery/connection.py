@@ -74,8 +74,8 @@ class DiscoveryConnection(QuicConnection):
         return False
 
     def _write_connection_limits(self, builder: QuicPacketBuilder, space: QuicPacketSpace) -> None:
-        # aioquic calls this method for each packet after the handshake, so this override can add a
-        # frame.
+        # aioquic calls this method for each packet after the handshake, so it serves as the hook
+        # for adding the frame that reports the client's address.
         super()._write_connection_limits(builder, space)
         address = self.get_peer_address()
         if self._is_client or address in (None, self._reported) or not self._peer_wants_reports():

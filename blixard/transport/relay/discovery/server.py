@@ -23,11 +23,11 @@ from blixard.transport.quic.engine.udp import UdpSocket
 from blixard.transport.relay.discovery.connection import ALPN, Address, DiscoveryConnection, Driver
 
 _IDLE_SECONDS = 35.0
-"""Longer than the 25 seconds between the keepalives of an iroh client, which stays connected."""
+"""The idle timeout. An iroh client stays connected, and sends a keepalive every 25 seconds."""
 
 _HANDSHAKE_INTERVAL_SECONDS = 0.02
 _HANDSHAKE_BURST_SECONDS = 1.0
-"""Limits the handshakes to 50 per second.
+"""These two values limit the handshakes to 50 per second, in bursts of about 50.
 
 Without the limit, unauthenticated clients could slow down the relay's forwarding.
 """

@@ -43,8 +43,8 @@ def read_certificate(config: RelayConfig, current: Certificate | None = None) ->
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
-        # This call comes first because it rejects an encrypted key. OpenSSL would prompt for the
-        # passphrase instead.
+        # `server_configuration` comes first because it rejects an encrypted key. In `load_pems`,
+        # OpenSSL would prompt for the passphrase instead.
         quic = server_configuration(chain, key)
         load_pems(context, chain, key + b"\n")
     except (ValueError, TypeError, UnsupportedAlgorithm, ssl.SSLError) as error:

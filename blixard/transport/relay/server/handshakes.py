@@ -15,7 +15,7 @@ from blixard.transport.relay.websocket import abort
 
 _HANDSHAKES_MAX = 1024
 
-# aiohttp would log each malformed request with its content, which can include a token.
+# Silences aiohttp, which would log each malformed request, including any token in it.
 _http_log = logging.Logger(__name__, logging.CRITICAL)
 
 

@@ -40,7 +40,7 @@ class Router:
         return [session for peer in self._peers.values() for session in peer.sessions]
 
     def has_room_for(self, peer_id: str) -> bool:
-        """Return whether the peer may connect. A connected peer can always replace its session."""
+        """Return whether the peer may connect. At the limit, only connected peers may reconnect."""
         return peer_id in self._peers or len(self.sessions) < self._limits.connections
 
     async def serve(self, session: Session) -> None:
