@@ -37,7 +37,7 @@ def _read_cpu(root: Path) -> tuple[int, float]:
     """Return the number of online CPUs, and their busy time in seconds."""
     lines = (root / "proc/stat").read_text().splitlines()
     total, *each_cpu = (line for line in lines if line.startswith("cpu"))
-    # The time in guests is already part of the user time.
+    # The `guest` column is left out, because the kernel already includes it in `user`.
     user, nice, system, _idle, _io_wait, irq, soft_irq = map(int, total.split()[1:8])
     return len(each_cpu), (user + nice + system + irq + soft_irq) / _TICKS_PER_SECOND
 

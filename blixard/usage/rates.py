@@ -37,8 +37,8 @@ def usage_between(
 ) -> Usage | None:
     """Return the average usage between two readings, or None if there is no usable baseline."""
     if before is None or before.started_at != after.started_at:
-        # There is no earlier reading. If the guest has just started or migrated here, use its start
-        # as the baseline, because the counters were zero then.
+        # There is no reading since the guest's start. If the guest has only just started or
+        # migrated here, use its start as the baseline, because the counters were zero then.
         if after.read_at - after.started_at > 2 * USAGE_SAMPLE_SECONDS:
             return None
         before = UsageCounters(read_at=after.started_at)
@@ -95,7 +95,7 @@ def window_ms(usage_range: UsageRange, now_ms: int) -> tuple[int, int]:
 def join_histories(histories: Iterable[GetLocalUsageReply]) -> list[Usage]:
     """Return the points of all nodes, oldest first.
 
-    Several nodes have a point for the step in which a VM moved. These points are averaged,
+    Several nodes have a point for the step in which a VM migrated. These points are averaged,
     weighted by their numbers of samples.
     """
     by_step: defaultdict[int, list[tuple[Usage, int]]] = defaultdict(list)

@@ -81,7 +81,7 @@ class UsageRecorder:
         """Start sampling the host."""
         self._sampling_thread = CallThreads("usage-sampling", 1)
         self._history_thread = CallThreads("usage-history", 1)
-        # The backlog is empty, so this call only takes the first measurement of the file system.
+        # The backlog is empty, so this call only measures the data directory's disk space.
         self._history_thread.submit(self._write_backlog)
         self._tasks = [
             spawn(self._sample_periodically(), name="usage", on_failure=self._on_failure),
@@ -125,8 +125,8 @@ class UsageRecorder:
         node, at_ms = self._ports.node, newest_sample_ms(self._ports.now_ms())
         counters, vms, samples = await self.read_counters(), self._ports.state().vms, {}
         for subject, reading in counters.items():
-            # During a migration both nodes have a guest. Only the VM's current node records the
-            # usage.
+            # During a migration, the guest exists on both the source and the target. Only the VM's
+            # current node records the usage.
             if subject == HOST or ((vm := vms.get(subject)) is not None and vm.node == node):
                 usage = usage_between(self._previous.get(subject), reading, at_ms=at_ms, node=node)
                 if usage is not None:
@@ -175,7 +175,7 @@ class UsageRecorder:
         return {HOST: host, **guests}
 
     def _write_backlog(self) -> None:
-        """Write the queued samples, and measure the file system. Runs in the history thread."""
+        """Write the queued samples, and measure the disk space. Runs in the history thread."""
         errors, tried = [], False
         while self._backlog:
             for subject, sample in self._backlog.popleft().items():
