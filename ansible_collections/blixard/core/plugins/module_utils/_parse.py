@@ -125,7 +125,7 @@ def bit_rate(text: str) -> int:
 def duration(text: str, unit: int = 1) -> int:
     """Parse a duration such as ``90 s``, ``1h 30m``, ``1.5h`` or ``2 days``.
 
-    The result, like a bare number, is in units of `unit` seconds.
+    The result is in units of `unit` seconds. A bare number is taken to be in that unit.
 
     :raises SpellingError: if the text is invalid.
     """
@@ -162,7 +162,7 @@ def exact_duration(text: str, unit: int = 1) -> Fraction:
 
 
 def mac(text: str) -> str:
-    """Normalize a MAC address to lower case with colons. Leave invalid text for validation."""
+    """Normalize a MAC address to lower case with colons. Return invalid text unchanged."""
     if not re.fullmatch(MAC_PATTERN, text):
         return text
     return ":".join(re.findall("[0-9a-f]{2}", text.lower()))

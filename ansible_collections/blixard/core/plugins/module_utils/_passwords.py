@@ -32,7 +32,7 @@ class PasswordError(ValueError):
 
 
 def hashed(password: str, vm: str) -> str:
-    """Return the hash of a VM's password. A supported hash is returned unchanged.
+    """Return the hash of a VM's password. If `password` is already a supported hash, return it.
 
     The salt is derived from the VM's name. So the same password yields the same user-data, which
     keeps repeated runs idempotent, while different VMs get different hashes.

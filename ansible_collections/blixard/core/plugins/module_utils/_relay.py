@@ -69,7 +69,7 @@ class Greeting:
         self._seen = 0
 
     def feed(self, byte: bytes) -> int | None:
-        """Return the line's number (0 or an errno) once the line is complete, and None before.
+        """Return the status after `MARK` (0 or an errno), or None until that line is complete.
 
         :raises ValueError: if the output ends, or grows too long, without the line.
         """

@@ -29,7 +29,7 @@ _LOOKALIKES = (
 )
 # UTF-32 is tested first, because its little-endian byte order mark begins with the same bytes as
 # the mark of UTF-16. Without a mark, the zero bytes in the first characters identify the encoding
-# (RFC 4627, 3); UTF-8 text has none.
+# (RFC 4627, 3); UTF-8 text has no zero bytes.
 _ENCODINGS = (
     ("utf-32-le", codecs.BOM_UTF32_LE, rb"[^\0]\0\0\0"),
     ("utf-32-be", codecs.BOM_UTF32_BE, rb"\0\0\0[^\0]"),
