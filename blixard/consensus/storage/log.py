@@ -81,6 +81,7 @@ class Log:
         # is turned off for a segment once a write to that segment runs out of space.
         self._file_size = segments[-1].size
         self._can_preallocate = True
+        self._keeps_unsynced = False
         self._open_for_append(segments[-1])
 
     @classmethod
@@ -163,7 +164,8 @@ class Log:
         """Append the payloads as records of one segment and return their location.
 
         :param sync: make these and all earlier records durable before returning. Unsynced records
-            can be rolled back when a later write runs out of space, or lost in a power failure.
+            can be rolled back when a later write runs out of space (see `keep_unsynced`), or lost
+            in a power failure.
 
         Raises UNAVAILABLE if the disk is full. None of the records is then in the log, even after a
         restart. Raises `StorageError` if the outcome is unknown. The process must then exit without
@@ -185,7 +187,7 @@ class Log:
             if zeros:
                 os.lseek(self._fd, size, os.SEEK_SET)
             if sync:
-                os.fdatasync(self._fd)
+                self._sync()
         except OSError as error:
             if is_disk_full(error):
                 self._roll_back(tail)
@@ -199,6 +201,13 @@ class Log:
         if sync:
             self._mark_synced()
         return written
+
+    def keep_unsynced(self) -> None:
+        """Protect the unsynced records written so far from a rollback after a full disk.
+
+        Call this if the records will be read again, or if later records depend on them.
+        """
+        self._keeps_unsynced = self.last_index > self._synced
 
     def trim(self, through: int) -> None:
         """Delete the segments that contain no record above index ``through``.
@@ -230,7 +239,7 @@ class Log:
             os.ftruncate(self._fd, tail.size)
             self._file_size = tail.size
         if has_zeros or tail.last_index > self._synced:
-            os.fdatasync(self._fd)
+            self._sync()
             self._mark_synced()
         segment = create_segment(self._directory, tail.last_index + 1, self._opening)
         old_fd = self._fd
@@ -260,16 +269,32 @@ class Log:
             else self._preallocate_bytes
         )
 
+    def _sync(self) -> None:
+        try:
+            os.fdatasync(self._fd)
+        except OSError as error:
+            if self._keeps_unsynced and is_disk_full(error):
+                # A failed sync may have dropped the protected records. Only a restart, which reads
+                # the log again, can tell which records remain.
+                raise StorageError(
+                    f"{self._segments[-1].path}: the disk filled up while the log was synced"
+                ) from error
+            raise
+
     def _mark_synced(self) -> None:
         """Record that everything in the last segment is durable."""
         tail = self._segments[-1]
         self._synced, self._synced_size = tail.last_index, tail.size
+        self._keeps_unsynced = False
 
     def _roll_back(self, tail: Segment) -> None:
         """Roll the last segment back to its last synced record, after a write ran out of space.
 
         Earlier unsynced records are removed too, because a failed sync may have dropped them.
+        Records that `keep_unsynced` protects are synced instead.
         """
+        if self._keeps_unsynced:
+            self._mark_synced()  # The fsync below makes this true, or raises a fatal error.
         try:
             os.ftruncate(self._fd, self._synced_size)
             os.lseek(self._fd, self._synced_size, os.SEEK_SET)

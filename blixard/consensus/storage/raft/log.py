@@ -233,6 +233,8 @@ class RaftLog:
             or (not stored_by_quorum and bool(entries))
             or (not stored_by_quorum and (state.term, state.vote) != (old.term, old.vote)),
         )
+        if stored_by_quorum:
+            self._log.keep_unsynced()  # Removing these entries would leave a gap before the next.
         with self._lock:
             if reset is not None or (entries and entries[0].index <= view.entries.last):
                 self._generation += 1

@@ -7,6 +7,7 @@ import os
 import subprocess
 import tracemalloc
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -300,3 +301,35 @@ def test_store_recovers_from_a_full_file_system(tmp_path: Path) -> None:
         store.close()
     finally:
         subprocess.run(["umount", str(mount)], check=True)
+
+
+@pytest.mark.parametrize("failures", [1, 2])
+def test_an_agent_keeps_its_unsynced_entries_when_the_disk_fills(
+    store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch, failures: int
+) -> None:
+    """The log itself retries a write once, if that write included preallocated space."""
+    for index in range(1, 41):
+        batch = (HardState(1, 0, index), entries(index, index))
+        with monkeypatch.context() as patches, suppress(BlixardError):
+            failing(patches, "write", errno.ENOSPC, times=failures if index % 7 == 0 else 0)
+            store.save_committed(*batch)
+        if store.last_index() < index:
+            store.save_committed(*batch)
+    assert all_entries(store) == entries(1, 40)
+    store = reopened(store, root)
+    assert all_entries(store) == entries(1, 40)
+    store.close()
+
+
+@pytest.mark.parametrize("size", [10, 1200], ids=["same segment", "new segment"])
+def test_an_agent_stops_if_a_failed_sync_may_have_dropped_its_entries(
+    store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    store.save_committed(HardState(1, 0, 1), entries(1, 1, size=size))
+    failing(monkeypatch, "fdatasync", errno.ENOSPC)
+    with pytest.raises(StorageError, match="disk filled up"):
+        store.save(None, entries(2, 2), must_sync=True)
+    store = reopened(store, root)
+    put(store, entries(1, 2), commit=2)
+    assert all_entries(store) == entries(1, 2)
+    store.close()
