@@ -31,6 +31,8 @@ class Ticket(msgspec.Struct, frozen=True, array_like=True):
     name: str
     until_ms: int
     nonce: bytes
+    is_certificate: bool = False
+    """Whether the caller used a client certificate, which policies distinguish from a token."""
 
 
 class Tickets:
@@ -48,8 +50,8 @@ class Tickets:
         data = msgspec.msgpack.encode(ticket)
         return PREFIX + base64.urlsafe_b64encode(self._sign(data) + data).decode().rstrip("=")
 
-    def redeem(self, text: str, method: str, name: str, *, now_ms: int) -> str:
-        """Redeem a ticket and return the ID of the token that it represents.
+    def redeem(self, text: str, method: str, name: str, *, now_ms: int) -> Ticket:
+        """Verify a ticket, mark the ticket as used, and return its contents.
 
         :raises BlixardError: UNAUTHENTICATED if the ticket is forged, expired, already used, or for
             another call.
@@ -69,7 +71,7 @@ class Tickets:
         while self._redeemed and self._redeemed[oldest := next(iter(self._redeemed))] <= now_ms:
             del self._redeemed[oldest]
         self._redeemed[ticket.nonce] = ticket.until_ms
-        return ticket.token
+        return ticket
 
     def _decode(self, text: str) -> Ticket:
         try:

@@ -58,7 +58,7 @@ def from_certificate(
     return _from_record("certificate", record, now_ms)
 
 
-def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
+def from_ticket(record: TokenRecord | None, *, is_certificate: bool, now_ms: int) -> Principal:
     """Return the principal for a verified console ticket.
 
     :raises BlixardError: UNAUTHENTICATED if the ticket's token is unknown, revoked or expired.
@@ -67,7 +67,7 @@ def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
         raise BlixardError(
             Code.UNAUTHENTICATED, "the console ticket's token is unknown to this cluster"
         )
-    return _from_record("token", record, now_ms)
+    return _from_record("certificate" if is_certificate else "token", record, now_ms)
 
 
 def _from_record(

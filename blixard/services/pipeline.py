@@ -341,7 +341,9 @@ class Pipeline:
         until_ms = self._node_ctx.now_ms() + console_tickets.LIFETIME_SECONDS * 1000
         nonce = self._node_ctx.random(console_tickets.NONCE_BYTES)
         return self._tickets.encode(
-            console_tickets.Ticket(principal.token, method_key, name, until_ms, nonce)
+            console_tickets.Ticket(
+                principal.token, method_key, name, until_ms, nonce, principal.kind == "certificate"
+            )
         )
 
     def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
@@ -350,8 +352,9 @@ class Pipeline:
         The call does not count against the rate limit, because issuing the ticket already did.
         """
         now_ms = self._node_ctx.now_ms()
-        token = self._tickets.redeem(ticket, method_key, name, now_ms=now_ms)
-        return identity.from_ticket(self._node_ctx.state.tokens.get(token), now_ms=now_ms)
+        redeemed = self._tickets.redeem(ticket, method_key, name, now_ms=now_ms)
+        record = self._node_ctx.state.tokens.get(redeemed.token)
+        return identity.from_ticket(record, is_certificate=redeemed.is_certificate, now_ms=now_ms)
 
     def _bearer_principal(self, bearer: str) -> Principal:
         if bearer.startswith(enrolment.PREFIX):

@@ -8,9 +8,10 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
+import aiohttp
 import pytest
 
-from blixard.client import Client
+from blixard.client import AsyncClient, Client
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
@@ -37,7 +38,7 @@ def test_certificate_has_the_permissions_of_its_token_until_revoked(
     file = tmp_path / "ci.pem"
     with Client(daemon.endpoint) as local:
         file.write_bytes(local.create_certificate("ci", Role.VIEWER, tenants=("acme",)))
-        (token,) = (token for token in local.tokens() if not token.revoked)
+        (token,) = (token for token in local.tokens() if token.name == "ci" and not token.revoked)
         assert (token.name, token.role, token.tenants) == ("ci", Role.VIEWER, ("acme",))
         with certificate_client(daemon, file, transport) as client:
             assert client.list_vms() == ()
@@ -98,3 +99,23 @@ def test_web_pages_cannot_use_the_certificate_of_a_browser(
 
     assert post_status() == 200
     assert post_status(Origin="https://elsewhere.example") == 403
+
+
+async def test_console_ticket_keeps_the_identity_of_a_certificate(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    """Otherwise, a policy for ``certificate:NAME`` would not apply to the console."""
+    file, method = tmp_path / "panel.pem", "VmService/OpenVmDisplay"
+    async with AsyncClient(daemon.endpoint) as local:
+        file.write_bytes(await local.create_certificate("panel", Role.VIEWER))
+    context = ssl.create_default_context(cafile=daemon.ca_file)
+    context.load_cert_chain(file)
+    async with aiohttp.ClientSession(daemon.https_endpoint) as session:
+        reply = await session.post("/ticket", json={"method": method, "name": "web1"}, ssl=context)
+        async with session.ws_connect(
+            f"/v1/{method}",
+            params={"request": '{"name": "web1"}'},
+            protocols=("blixard", (await reply.json())["ticket"]),
+            ssl=ssl.create_default_context(cafile=daemon.ca_file),
+        ) as websocket:
+            assert "certificate:panel" in (await websocket.receive_json())["error"]["message"]
