@@ -238,6 +238,8 @@ class IncomingImage:
         with self._lock:
             for index in corrupted:
                 self._done.discard(index)
+                # Erase the chunk, because `put` does not write blocks of zeros.
+                write_all(self._fd, bytes(manifest.length(index)), index * manifest.chunk_bytes)
         assert self._hash is not None
         self._hash.close()
         self._hash = PrefixHash(self._fd, manifest, self.missing_mask)

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
+from blixard.fileio.sparse import next_data
 from blixard.images.formats.manifest import Manifest
 
 BATCH_CHUNKS = 16
@@ -64,9 +65,12 @@ class PrefixHash:
         while not self._closing and (chunks := self._next_batch()):
             length = manifest.range_length(chunks.start, chunks.stop)
             view = self._buffer[:length]
-            if all(map(manifest.is_zero, chunks)):
+            start = chunks.start * manifest.chunk_bytes
+            stop = start + length
+            # A resumed file may have stray data where the manifest expects a hole.
+            if all(map(manifest.is_zero, chunks)) and next_data(self._fd, start, stop) >= stop:
                 view = self._zeros[:length]
-            elif os.preadv(self._fd, [view], chunks.start * manifest.chunk_bytes) < length:
+            elif os.preadv(self._fd, [view], start) < length:
                 view[:] = bytes(length)  # the file was truncated; the hash will not match
             self._sha256.update(view)
             self._next_chunk = chunks.stop

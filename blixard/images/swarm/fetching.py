@@ -216,6 +216,10 @@ class ImageFetch:
                 raise
             with self._changed:
                 state.planner.missing = state.intake.missing()
+                if not state.planner.has_source:
+                    # Peers may never offer pieces that this fetch has announced as present. Report
+                    # a transient error, so that the caller starts a new fetch for those pieces.
+                    raise BlixardError(Code.UNAVAILABLE, error.message) from error
                 self._progress.phase = TransferPhase.FETCHING
             return None
         self._report(report, TransferPhase.DONE)

@@ -21,7 +21,7 @@ from blixard.images.formats.manifest import (
     decode,
     encode,
 )
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority
 from tests.images.swarm.conftest import Lab
 
@@ -159,3 +159,19 @@ def test_page_cache_is_dropped_only_if_no_reader_is_expected(
     assert not dropped
     lab.add("alone").fetch(order, lambda _: None)
     assert set(dropped) == {lab.manifest.size_bytes}
+
+
+@pytest.mark.parametrize("chunk", [300, 310], ids=["next to data", "inside a large hole"])
+def test_resumed_transfer_repairs_stray_data_in_a_hole(lab: Lab, chunk: int) -> None:
+    lab.add_seed("seed")
+    swarm = lab.add("a")
+    open_incoming(lab.path / "a", lab.manifest).close()
+    with (lab.path / "a" / "arriving" / lab.manifest.sha256).open("r+b") as file:
+        os.pwrite(file.fileno(), b"stray", chunk * CHUNK_BYTES)
+    try:
+        swarm.fetch(lab.order("seed"), lambda _: None)
+    except BlixardError as error:  # unless the seed had already offered the damaged piece
+        if error.code is not Code.UNAVAILABLE or "returned different data" not in error.message:
+            raise
+        swarm.fetch(lab.order("seed"), lambda _: None)
+    assert lab.has_image("a")
