@@ -63,7 +63,7 @@ async def watch_image_transfers(
         earlier_failures = failed if earlier_failures is None else earlier_failures
         is_any_needed = any(transfer.reason for transfer in reply.transfers)
         is_done = (
-            request.until_done and (not is_any_needed or failed > earlier_failures)
+            request.until_done and (not is_any_needed or bool(failed - earlier_failures))
         ) or clock() >= deadline
         if reply != last or is_done or clock() - sent_at > KEEPALIVE_SECONDS:
             yield reply
