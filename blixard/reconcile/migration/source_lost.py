@@ -10,6 +10,7 @@ memory.
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 from blixard.model.operation import MigrationWay, OperationRecord
@@ -40,7 +41,10 @@ async def has_ended_after_transfer(
         return False
     disks = list(ports.pools.paths.disks(vm).values())
     disks += await asyncio.to_thread(ports.files(vm.uuid).overlays)
-    return await asyncio.to_thread(_last_write_ms, disks) < operation.since_ms
+    # The modification times come from this host's clock. If that clock is behind the cluster's
+    # clock, a write after the report would look older than the report.
+    behind_ms = max(0.0, ports.state().clock_ms - time.time() * 1000)
+    return await asyncio.to_thread(_last_write_ms, disks) + behind_ms < operation.since_ms
 
 
 def _last_write_ms(disks: list[Path]) -> float:

@@ -6,6 +6,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ from blixard.hypervisor.host import migration_sockets
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
 from blixard.model.replicated.commands import ChangeVm
+from blixard.reconcile.migration import source_lost
 from blixard.reconcile.migration.ports import TargetOffer, decode
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts
@@ -182,9 +184,15 @@ async def test_failure_to_resume_on_the_target_is_reported_and_retried(
     assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
 
 
-@pytest.mark.parametrize("source_has_newer_writes", [False, True])
+@pytest.mark.parametrize(
+    ("source_has_newer_writes", "clock_is_slow"), [(False, False), (True, False), (True, True)]
+)
 async def test_source_that_lost_power_keeps_the_vm_only_if_its_disk_is_newer(
-    hosts: Hosts, *, source_has_newer_writes: bool
+    hosts: Hosts,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    source_has_newer_writes: bool,
+    clock_is_slow: bool,
 ) -> None:
     """The target received the complete guest, but the source never got the confirmation."""
     vm = await hosts.vm()
@@ -209,6 +217,10 @@ async def test_source_that_lost_power_keeps_the_vm_only_if_its_disk_is_newer(
     await hosts.until(lambda: hosts.state.operations[key].arrived is True)
     if not source_has_newer_writes:  # the state's clock is close to the epoch
         os.utime(source.layout.vm(vm.uuid).disk, (0, 0))
+    if clock_is_slow:
+        source_now = hosts.state.clock_ms // 1000 - 60
+        monkeypatch.setattr(source_lost, "time", SimpleNamespace(time=lambda: source_now))
+        os.utime(source.layout.vm(vm.uuid).disk, (source_now + 1, source_now + 1))
     await source.stop()
     await source.start()
     operation = await hosts.wait_finished(key)
