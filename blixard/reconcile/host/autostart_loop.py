@@ -144,6 +144,7 @@ class AutostartLoop:
             remaining = await self._propose_starts(prune_finished(boot, self._vms(boot.due)))
         except BlixardError as error:
             _log.warning("failed to autostart VMs, retrying", error=str(error))
+            self._hold_back_due_vms(boot)  # Some starts may already be committed.
             return boot, RETRY_SECONDS
         next_starts = plan_next_starts(
             remaining, self._vms(remaining.due).values(), self._first_seen, self._now()

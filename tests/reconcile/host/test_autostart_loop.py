@@ -12,8 +12,10 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationState
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Autostart, DesiredState, VmState
 from blixard.reconcile.host.autostart import BootRecord
 from blixard.reconcile.host.autostart_loop import AutostartLoop
@@ -237,3 +239,27 @@ async def test_a_change_while_the_loop_decides_is_not_missed(
     before = node.calls["start"]
     await node.start()
     await node.wait_called("start", before + 2)
+
+
+async def test_autostart_order_holds_if_a_proposal_times_out(
+    boot: HostRebooter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, propose = boot.node, AutostartLoop._propose_start_is_refused
+    await node.apply("db", image="tiny", state=STARTED, autostart_delay_seconds=3600)
+    await node.apply("app", image="tiny", state=STARTED, autostart_order=1)
+    await wait_for_states(node, db=VmState.RUNNING, app=VmState.RUNNING)
+
+    async def lose_the_reply(loop: AutostartLoop, vm: VmRecord) -> bool:
+        is_refused = await propose(loop, vm)
+        if vm.name == "app":
+            raise BlixardError(Code.UNAVAILABLE, "the proposal timed out")
+        return is_refused
+
+    monkeypatch.setattr(AutostartLoop, "_propose_start_is_refused", lose_the_reply)
+    await boot()
+    starts = node.calls["start"]
+    await node.start()
+    await node.wait_called("start", starts + 1)
+    await wait_for_states(node, db=VmState.RUNNING)
+    await node.until(lambda: node.vm("app").settled or bool(node.vm("app").report.message))
+    assert node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE
