@@ -21,6 +21,7 @@ from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
+from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.schedule import DropSchedule, PutSchedule
 from blixard.model.vm_fields import differing
@@ -421,16 +422,18 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
             return body.quota.tenant
         case c.DropQuota() | NoteVmBackups() | PutSchedule():
             return body.tenant
+        case PutSecurityGroup() | DropSecurityGroup():
+            return body.tenant
         case DropSchedule() if body.name in before.schedules:
             return before.schedules[body.name].tenant
     kind, _, name = resource.partition("/")
     if kind == "vm":
-        operation: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)
+        record: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)
     elif kind in {"volume", "image"}:
-        operation = (before.volumes if kind == "volume" else before.images).get(name)
+        record = (before.volumes if kind == "volume" else before.images).get(name)
     else:
         return ""
-    return "" if operation is None else operation.owner
+    return "" if record is None else record.owner
 
 
 def _ttl_field(from_ms: int, to_ms: int) -> str:

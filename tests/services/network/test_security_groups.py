@@ -158,3 +158,12 @@ async def test_a_failure_to_apply_is_reported_on_the_vm(
         await node.apply(security_groups=("db",))
         await node.until(lambda: "nft is missing" in node.vm("web1").report.message)
     await node.until(lambda: not node.vm("web1").report.message)
+
+
+async def test_audit_records_name_the_tenant_of_a_group(empty: InProcessNode) -> None:
+    await put(empty, "web", tenant="acme")
+    await put(empty)
+    await delete(empty)
+    replies = empty.stream("AuditService/ListAuditEvents", r.ListAuditEventsRequest())
+    tenants = [reply.event.tenant async for reply in replies if "group" in reply.event.resource]
+    assert sorted(tenants) == ["acme", "default", "default"]
