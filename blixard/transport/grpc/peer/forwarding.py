@@ -47,9 +47,9 @@ class Forwarder:
         connection = self._channels.connection_to(to, TrafficClass.BULK)
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata
         if call is not None:
-            metadata = (*metadata, (PRINCIPAL_KEY, call.principal.encode()))
-            if call.address:
-                metadata = (*metadata, (ADDRESS_KEY, call.address))
+            # Send the caller's address even if it is empty. The metadata already has this node's
+            # address under the same key, and the receiver uses the last value.
+            metadata += ((PRINCIPAL_KEY, call.principal.encode()), (ADDRESS_KEY, call.address))
         return GrpcClient.from_channel(
             connection.channel,
             connection.target,

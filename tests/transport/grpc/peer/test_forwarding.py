@@ -52,6 +52,14 @@ async def test_forwarded_call_keeps_its_principal_and_metadata() -> None:
     assert forwarded.address == "::1"
 
 
+async def test_caller_without_an_address_does_not_get_the_address_of_its_node() -> None:
+    net, remote = Net(), ScriptedDispatcher()
+    async with net.node(1) as node1, net.node(2) as node2:
+        node2.wire.serve(remote)
+        await node1.wire.forwarder.unary(2, call(LIST, r.ListVmsRequest()))
+    assert [forwarded.address for forwarded in remote.calls] == [""]
+
+
 async def test_stream_is_unavailable_when_the_remote_member_dies() -> None:
     net, remote = Net(), ScriptedDispatcher()
 
