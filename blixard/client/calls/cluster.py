@@ -120,7 +120,9 @@ class ClusterCalls(Calls):
         # Import the state machine here, because it is slow to import and no other method needs it.
         from blixard.state.nodes.state_backup import extract_snapshot  # noqa: PLC0415
 
-        target = await in_thread(lambda: FileTarget(path, overwrite=overwrite, mode=0o600))
+        target = await in_thread(
+            lambda: FileTarget(path, overwrite=overwrite, mode=0o600), undo=FileTarget.discard
+        )
         try:
             async with aclosing(self._stream_items(r.BackupStateRequest(), r.BackupPart)) as parts:
                 content = b"".join([part.data async for part in parts])
