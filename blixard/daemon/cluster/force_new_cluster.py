@@ -63,7 +63,8 @@ class PreparedRecovery:
     def replace_log(self, now_ms: int) -> Path | None:
         """Replace the Raft log. Return where the old log is kept, or None if there was none.
 
-        :raises BlixardError: on failure; the old log is then still in place.
+        :raises BlixardError: on failure. The old log is not deleted, and the recovery can be run
+            again.
         """
         raft, new_log = self.data_dir / "raft", self.data_dir / "raft.new"
         create_sole_voter(

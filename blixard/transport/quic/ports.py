@@ -63,7 +63,10 @@ class Stream(Protocol):
 
 
 class Connection(Protocol):
-    """An authenticated connection. `certificate` is the peer's, always present and verified.
+    """An authenticated connection.
+
+    `certificate` is the peer's certificate, and is always present. The certificate has been checked
+    against the CA, unless the connection was passed to `accept_self_signed`.
 
     The certificate gives the peer's node identity (`identity_of`) and peer ID (`certified_id`).
     """
