@@ -22,7 +22,7 @@ _HOST = {
     "network_received_bytes_total": "Bytes received on this host's physical interfaces.",
     "network_transmitted_bytes_total": "Bytes transmitted on this host's physical interfaces.",
     "storage_used_bytes": "Used space on the file system of the data directory.",
-    "storage_total_bytes": "Used and available space on the file system of the data directory.",
+    "storage_total_bytes": "Used plus available space on the file system of the data directory.",
 }
 _VM = {
     "cpus": "Virtual CPUs of a running VM.",
@@ -31,8 +31,8 @@ _VM = {
     "memory_total_bytes": "Memory that a VM's guest currently has.",
     "disk_read_bytes_total": "Bytes that a VM has read from the host's storage.",
     "disk_written_bytes_total": "Bytes that a VM has written to the host's storage.",
-    "network_received_bytes_total": "Bytes that a VM has received, except on the user network.",
-    "network_transmitted_bytes_total": "Bytes that a VM has sent, except on the user network.",
+    "network_received_bytes_total": "Bytes received by a VM, excluding user-mode networking.",
+    "network_transmitted_bytes_total": "Bytes sent by a VM, excluding user-mode networking.",
 }
 
 

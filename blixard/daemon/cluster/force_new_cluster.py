@@ -110,8 +110,8 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
     if state_of(data_dir / "raft") is DirectoryState.SINGLE_NODE:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{data_dir / 'raft'} was written by a single-node version, so there is no lost "
-            "quorum to recover from: start the daemon",
+            f"{data_dir / 'raft'} was written by an early Blixard version that supported only "
+            "one node, so there is no lost quorum to recover from: start the daemon",
         )
     store = RaftStore.open(data_dir / "raft")
     try:

@@ -47,7 +47,7 @@ def is_checkpoint_bitmap(name: str, consistent: bool) -> bool:
 def list_bitmaps(path: Path) -> dict[str, bool]:
     """Map the name of each bitmap to whether the bitmap has recorded every write.
 
-    The result is empty if the file does not exist. Blocks.
+    The result is empty if the file does not exist. This call blocks.
     """
     try:
         with path.open("rb") as file:

@@ -51,7 +51,10 @@ def missing_snapshot_error(clone_source: CloneSource) -> BlixardError:
 def check_files(
     root: Path, domain: Domain, clone_source: CloneSource, inspect: OverlayInspector
 ) -> None:
-    """Raise FAILED_PRECONDITION if a source file is missing or `inspect` rejects it. Blocks."""
+    """Raise FAILED_PRECONDITION if a source file is missing or `inspect` rejects it.
+
+    This call blocks.
+    """
     root_exists = inspect(replace(domain.overlay, path=str(root)))
     missing = [path for path in clone_source.volumes if not Path(path).exists()]
     if missing or not root_exists:
@@ -60,12 +63,14 @@ def check_files(
 
 
 def allocated_bytes(path: Path) -> int:
-    """Return the space allocated to a file. Blocks."""
+    """Return the space allocated to a file. This call blocks."""
     return path.stat().st_blocks * 512
 
 
 def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
-    """Raise RESOURCE_EXHAUSTED unless `needed_bytes` fit and leave `reserve_bytes` free. Blocks.
+    """Raise RESOURCE_EXHAUSTED unless `needed_bytes` fit and leave `reserve_bytes` free.
+
+    This call blocks.
 
     Free space is checked before copying. If a copy filled the host's file system, the guests with
     disks on that file system would pause.

@@ -63,8 +63,8 @@ async def flatten(
         such a disk, qemu-img runs as this process's user, and only the sandbox's resource limits
         apply.
     :param target_format: the output format.
-    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
-        qemu-img's message, or if a file of the chain cannot be opened.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the target's file system is full;
+        FAILED_PRECONDITION if qemu-img fails, or if a file of the chain cannot be opened.
     """
     sandbox = image_sandbox() if is_own_disk else Sandbox(None)
     async with AsyncExitStack() as stack:

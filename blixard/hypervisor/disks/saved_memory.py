@@ -27,7 +27,10 @@ _WRITE_BYTES = 16 << 20
 
 
 def erase_commands(path: Path) -> list[str]:
-    """Return the qemu-io commands that erase the saved memory, if there is any. Blocks."""
+    """Return the qemu-io commands that erase the saved memory, if there is any.
+
+    This call blocks.
+    """
     try:
         with path.open("rb") as file:
             clusters = list(_saved_clusters(file.fileno()))

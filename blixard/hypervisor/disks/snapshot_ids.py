@@ -30,7 +30,9 @@ class _Entry(NamedTuple):
 
 
 def release_id(path: Path, name: str) -> None:
-    """If a snapshot has the ID `name` but a different name, durably change that ID. Blocks.
+    """If a snapshot has the ID `name` but a different name, durably change that ID.
+
+    This call blocks.
 
     No process may have the file open. Only the first byte of the ID is replaced, which is atomic.
     The new byte is a punctuation mark, so the new ID cannot equal the name of any snapshot.

@@ -27,7 +27,7 @@ async def create_volume(path: Path, size_bytes: int) -> None:
 
 
 def volume_size(path: Path) -> int | None:
-    """Return the virtual size in bytes; None if the file does not exist. Blocks.
+    """Return the virtual size in bytes; None if the file does not exist. This call blocks.
 
     Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
     such a volume, and attaching one could expose the content of the backing file to a guest.
@@ -53,7 +53,10 @@ def require_size(path: Path) -> int:
 
 
 def remove_volume(path: Path) -> None:
-    """Remove the volume's file and any partial file from an interrupted creation. Blocks."""
+    """Remove the volume's file and any partial file from an interrupted creation.
+
+    This call blocks.
+    """
     with file_errors(f"removing the volume {path}"):
         for file in (path, partial_path(path)):
             file.unlink(missing_ok=True)

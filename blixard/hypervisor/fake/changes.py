@@ -109,7 +109,7 @@ class FakeChanges(FakeDomains):
 
 
 def copy_changes(record: DomainRecord, target: Domain) -> DomainRecord:
-    """Write the changes since the oldest checkpoint to the target's disks. Blocks.
+    """Write the changes since the oldest checkpoint to the target's disks. This call blocks.
 
     Returns `record` with each checkpoint updated to its position in the target's write logs.
     """

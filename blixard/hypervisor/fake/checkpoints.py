@@ -191,7 +191,7 @@ class FakeCheckpoints(FakeDomains):
 
 
 def read_boot_state(domain: Domain) -> BootState:
-    """Return a domain's firmware variables and TPM state. Blocks."""
+    """Return a domain's firmware variables and TPM state. This call blocks."""
     files = VmFiles(Path(domain.directory))
     return BootState(
         variables=nvram_tpm.read(files.uefi_variables(secure_boot=domain.secure_boot)),

@@ -90,7 +90,7 @@ def _prepare_pool(domain: Domain) -> None:
 
 
 def incoming_domain(domain: Domain) -> Domain:
-    """On a migration's target, remove any leftover disks of the incoming domain. Blocks.
+    """On a migration's target, remove any leftover disks of the incoming domain. This call blocks.
 
     Disks on shared storage are kept, because the migration's source is using them. Raises
     UNAVAILABLE if such a disk is missing. If the root disk is shared, the returned domain has

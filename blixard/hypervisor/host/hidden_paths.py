@@ -8,7 +8,7 @@ _HOMES = ("/home", "/root", "/run/user")
 
 
 def explain_missing(path: Path) -> str:
-    """Explain why `path` was not found. Blocks.
+    """Explain why `path` was not found. This call blocks.
 
     The result is a phrase that can follow the path in a message, such as "does not exist".
     """

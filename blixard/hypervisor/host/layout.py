@@ -120,16 +120,22 @@ class VmFiles:
         return self.directory / f"{_CHANGES_PREFIX}{disk.name}"
 
     def overlays(self) -> list[Path]:
-        """Return the temporary overlays that exist. Blocks."""
+        """Return the temporary overlays that exist. This call blocks."""
         return list(filter(is_overlay, self.split_files()))
 
     def split_files(self) -> list[Path]:
-        """Return the existing files that `ChangesBackend.merge_changes` removes. Blocks."""
+        """Return the existing files that `ChangesBackend.merge_changes` removes.
+
+        This call blocks.
+        """
         names = sorted(self._existing_names())
         return [self.directory / name for name in names if name.startswith(_SPLIT_PREFIXES)]
 
     def has_migration_files(self) -> bool:
-        """Return whether a migration has left overlays, changed blocks or notes. Blocks."""
+        """Return whether a migration has left overlays, changed blocks or notes.
+
+        This call blocks.
+        """
         return any(
             name.startswith(_SPLIT_PREFIXES) or name in {_ROLLBACK_NOTE, _SNAPSHOT_NOTE}
             for name in self._existing_names()
@@ -146,7 +152,7 @@ class VmFiles:
         return self.directory / f"snapshot-{name}.state"
 
     def snapshot_states(self) -> list[Path]:
-        """Return the `snapshot_state` files that exist. Blocks."""
+        """Return the `snapshot_state` files that exist. This call blocks."""
         return sorted(self.directory.glob(self.snapshot_state("*").name))
 
     def uefi_variables(self, *, secure_boot: bool) -> Path:

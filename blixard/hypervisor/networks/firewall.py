@@ -39,7 +39,7 @@ def ensure_table(
     nodes: Collection[IPv4Address | IPv6Address],
     nat_bridge: str,
 ) -> None:
-    """Replace the table atomically, unless it already has the desired rules. Blocks.
+    """Replace the table atomically, unless it already has the desired rules. This call blocks.
 
     Only the VNIs of `networks` are filtered, so the host can also have VXLAN devices that Blixard
     does not manage.
@@ -83,7 +83,7 @@ def ensure_table(
 
 
 def remove_table() -> None:
-    """Remove the table, if the table exists. Blocks."""
+    """Remove the table, if the table exists. This call blocks."""
     run("nft", "delete", "table", "inet", TABLE, check=False)
 
 

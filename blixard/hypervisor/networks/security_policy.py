@@ -81,7 +81,9 @@ class Enforcer:
         self._is_confirmed = True
 
     def sync(self) -> int:
-        """Bring the host's filters up to date, and count the filtered tap devices. Blocks.
+        """Bring the host's filters up to date, and count the filtered tap devices.
+
+        This call blocks.
 
         :raises BlixardError: if the filters cannot be loaded.
         """
@@ -92,7 +94,10 @@ class Enforcer:
         return nullcontext()
 
     def prepare(self, macs: Collection[str]) -> None:
-        """Ensure that interfaces with these MAC addresses cannot start unfiltered. Blocks."""
+        """Ensure that interfaces with these MAC addresses cannot start unfiltered.
+
+        This call blocks.
+        """
         if self.policy().nics.keys() & macs:
             self.sync()
 

@@ -26,7 +26,7 @@ class NftSession:
         library.nft_ctx_buffer_error(self._context)
 
     def run(self, script: str) -> None:
-        """Run the commands as one transaction. Blocks.
+        """Run the commands as one transaction. This call blocks.
 
         :raises BlixardError: FAILED_PRECONDITION if nftables rejects the commands.
         """

@@ -1,4 +1,7 @@
-"""Finds the guests' tap devices, and disconnects devices that cannot be filtered. Blocks."""
+"""Finds the guests' tap devices, and disconnects devices that cannot be filtered.
+
+This call blocks.
+"""
 
 from __future__ import annotations
 

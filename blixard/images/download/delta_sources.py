@@ -1,6 +1,6 @@
 """Splits an image into numbered parts, which delta patches can refer to.
 
-A part is a chunk or, in a compressed image, a decompressed cluster.
+A part is a fixed-size chunk of the file or, in a compressed image, a decompressed qcow2 cluster.
 
 Two versions of a compressed image share almost no bytes, but their decompressed qcow2 clusters are
 largely the same.
@@ -105,8 +105,9 @@ class Slice(NamedTuple):
     """A range of a file's bytes and, if they are compressed, the content of their cluster.
 
     :param data: the bytes in the file.
-    :param content: the decompressed cluster, or None if `data` is not treated as compressed. When
-        `content` is compressed again, `data` appears at offset ``start`` of the result.
+    :param content: the decompressed cluster, or None if `data` is not treated as compressed. A
+        slice can begin in the middle of a compressed cluster: when `content` is compressed again,
+        `data` appears at offset ``start`` of the result.
     """
 
     data: memoryview

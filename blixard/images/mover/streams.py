@@ -37,7 +37,7 @@ class MoverStream:
         await self._ensure_served()
 
     async def check(self, seconds: float) -> None:
-        """Wait until the image's header and all data that the guest failed to read have arrived."""
+        """Wait until the transfer has delivered the header, and the data of all failed reads."""
         checked = await self._supervisor.request(
             await self._ensure_served(),
             lambda call: m.CheckStream(call=call, stream=self._id, seconds=seconds),

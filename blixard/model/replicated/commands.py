@@ -8,9 +8,9 @@ A feature level is a version of the rules by which commands are applied. The clu
 level once every node supports it. Each ``..._LEVEL`` constant is the first level with one feature.
 
 A run permit is the exclusive right of one node to run a VM (a fencing token). A CPU baseline is the
-CPU model and machine type that all nodes support; field names call it ``platform``. The age of the
-state is a counter of elapsed milliseconds in the replicated state, which the nodes advance from
-their monotonic clocks. A wrong wall clock cannot distort the age.
+CPU model and machine type that all nodes support; field names call it ``platform``. `age_ms`, the
+age of the state, is a cluster-wide monotonic clock. The nodes advance that clock from their own
+monotonic clocks. A wrong wall clock cannot distort the age.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ FEATURE_LEVEL = 18
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
 MEMBERS_LEVEL = 3
-"""Feature level from which the state records cluster membership and its own level."""
+"""Feature level from which the state records the members and the active feature level."""
 TENANTS_LEVEL = 4
 """Feature level that adds tenants, quotas and policies."""
 PLACING_LEVEL = 5
@@ -113,19 +113,19 @@ records the new values of tokens, policies and quotas.
 DEFAULT_QUOTA_LEVEL = 8
 """Feature level that adds a default quota for tenants without their own."""
 TAKEN_LEVEL = 8
-"""Feature level from which quotas count the resources of running guests, not only specs."""
+"""Feature level from which quotas count what a running guest uses, which can exceed its spec."""
 PLATFORM_LEVEL = 9
 """Feature level from which VMs have a machine type and CPU that all nodes support."""
 TEAMS_LEVEL = 9
 """Feature level that adds delegated tokens and VM transfers between tenants.
 
-A delegated token may also access the tokens and audit records of its tenants. From this level on,
-the audit record of a changed token also names the token's tenants.
+A delegated token can access not only its tenants' resources, but also their tokens and audit
+records. From this level on, the audit record of a changed token also names the token's tenants.
 """
 AUTOSTART_LEVEL = 9
 """Feature level that adds the autostart settings of VMs."""
 ADDRESSES_LEVEL = 9
-"""Feature level from which the cluster assigns the addresses on network nat."""
+"""Feature level from which the cluster assigns the addresses on network `nat`."""
 MOVING_LEVEL = 9
 """Feature level that adds VM migration and operations."""
 PLACEMENT_LEVEL = 10
@@ -135,7 +135,7 @@ HARDWARE_LEVEL = 11
 CLONING_LEVEL = 11
 """Feature level that adds cloning of running VMs, from snapshots, and with volumes."""
 FORWARDS_LEVEL = 11
-"""Feature level that adds port forwarding from a host to interfaces on network nat."""
+"""Feature level that adds port forwarding from a host to interfaces on network `nat`."""
 WITNESSES_LEVEL = 12
 """Feature level from which image manifests may use BLAKE3.
 
@@ -322,7 +322,7 @@ class ReportImage(Value, frozen=True, tag="report_image"):
 
 
 class NoteGuestAccess(Value, frozen=True, tag="note_guest_access"):
-    """Records in the audit log that a guest is about to run a command or transfer a file.
+    """Records in the audit log that a caller is about to run a command or copy a file in a guest.
 
     Nothing else in the state changes.
 
@@ -416,7 +416,7 @@ class ReportVolume(Value, frozen=True, tag="report_volume"):
 
 
 class GiveAddresses(Value, frozen=True, tag="give_addresses"):
-    """Assigns addresses, keyed by MAC, to a VM's interfaces on network nat.
+    """Assigns addresses, keyed by MAC, to a VM's interfaces on network `nat`.
 
     Proposed by the VM's node. The VM must be at `expect_revision`.
     """
@@ -494,7 +494,7 @@ class ChangeMember(Value, frozen=True, tag="change_member"):
 
 
 class RemoveMember(Value, frozen=True, tag="remove_member"):
-    """Removes a learner from the cluster, and permanently rejects its member `id`.
+    """Removes a member, and permanently rejects its `id`. A voter must be demoted first.
 
     `data_lost` accepts the loss of the VMs, volumes and images that only this node has. Without
     `data_lost`, a node that has any of them is not removed. `id` is 0 for a node that already lost
@@ -513,7 +513,7 @@ class ActivateLevel(Value, frozen=True, tag="activate_level"):
 
 
 class PutPolicy(Value, frozen=True, tag="put_policy"):
-    """Stores an operator's policies under a name, replacing any with that name."""
+    """Creates or replaces a named authorization policy."""
 
     policy: PolicyRecord
 
@@ -611,8 +611,9 @@ class BeginMigration(Value, frozen=True, tag="begin_migration"):
 class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     """Reports the progress of an operation that was in state `seen`. Proposed by a participant.
 
-    A change to COMPLETING transfers the run permit, so the VM belongs to the target from then on.
-    `arrived` says whether the target has received the complete guest; None keeps the stored value.
+    When a migration changes to COMPLETING, the right to run the VM (its run permit) is transferred,
+    so the VM belongs to the target from then on. `arrived` says whether the target has received the
+    complete guest; None keeps the stored value.
 
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
@@ -644,7 +645,8 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
 
     The guest must not run on both hosts, so the command needs evidence that it has stopped on the
     source. If `expired_renewal` is UNSET, an operator has confirmed that the source host is off.
-    The confirmation does not require the host to stay off.
+    The host may boot again later, because a node confirms with the cluster which VMs it owns before
+    starting them.
 
     From HA_LEVEL on, the leader also proposes this command when the source node's lease has
     expired, which means that the node is fenced. `expired_renewal` is then the sequence number of
@@ -708,8 +710,9 @@ class BeginPlan(Value, frozen=True, tag="begin_plan"):
     A plan drains a node, migrates VMs back to a node after a drain, or rebalances the cluster.
 
     A drain also cordons its node. The command is rejected if another plan is in progress.
-    `uncordon` uncordons the target node in the same command. If the uncordon were a separate
-    command, another caller could migrate a VM to that node before the plan starts.
+    When VMs migrate back to a node, `uncordon` uncordons that node in the same command. If the
+    uncordon were a separate command, another caller could migrate a VM to that node before the plan
+    starts.
     """
 
     operation: OperationRecord
@@ -837,11 +840,11 @@ Body = (
 class Command(Value, frozen=True):
     """One entry of the Raft log.
 
-    `at_ms` is the proposer's clock (Unix ms), `proposer` is the node, and `principal` is the caller
-    as returned by Principal.describe(). `request_id` is empty for the daemon's own commands;
-    otherwise `digest` is a hash of the request, which detects the reuse of the ID for another
-    request. `method` (``Service/Method``) and `caller` (the name that the client declared) are used
-    only for the audit log.
+    `at_ms` is the proposer's clock (Unix ms), `proposer` is the node, and `principal` is the
+    authenticated identity, as returned by Principal.describe(). `request_id` is empty for the
+    daemon's own commands; otherwise `digest` is a hash of the request, which detects the reuse of
+    the ID for another request. `method` (``Service/Method``) and `caller` (the name that the client
+    declared) are used only for the audit log.
 
     `age_ms` is the proposer's current value for the age of the state (a counter of elapsed
     monotonic time). `seen_age_ms` is the value of that counter in the state that the proposer read

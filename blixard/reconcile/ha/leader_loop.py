@@ -1,4 +1,4 @@
-"""The leader's side of high availability: expires leases, and fails the armed VMs over.
+"""The leader's side of high availability: expires leases, and starts failovers.
 
 The loop runs on every node, because each node measures the time since the other nodes last renewed
 their leases. The loop proposes commands only while its node is the leader. All decisions are in
@@ -45,7 +45,7 @@ BMC_PAUSE_SECONDS = 3.0
 
 _EVENTS: dict[type, str] = {
     ExpireLease: "lease expired",
-    LiftBan: "renewals are accepted again",
+    LiftBan: "power fencing has ended, the node may renew its lease again",
     RecoverVm: "VM failed over",
     ResolveOperation: "finished a migration whose source is fenced",
 }
@@ -57,6 +57,7 @@ class HaPorts:
 
     `age_ms` reads the cluster-wide monotonic clock. `ask_bmc` queries the BMC, if any, of a node
     that has stopped renewing its lease, and proposes the lease's expiry if the host is off.
+    `ask_bmc` may also cut the power of a host that cannot fence itself.
     """
 
     state: Callable[[], ClusterState]
@@ -72,8 +73,8 @@ class HaLeaderLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
     Proposals and BMC queries run in tasks of their own. These calls must not delay the periodic
-    lease checks. A long gap between two checks is treated like a loss of quorum, and makes the
-    leader wait longer before it expires a lease.
+    lease checks. After a long gap between two checks, the leader cannot tell whether renewals were
+    possible, and so waits longer before it expires a lease.
     """
 
     def __init__(self, ports: HaPorts, *, on_failure: Callable[[BaseException], None]) -> None:
@@ -131,7 +132,7 @@ class HaLeaderLoop:
             self._start("failovers", self._propose_all([*failovers]))
 
     def _is_log_working(self, state: ClusterState, status: RaftStatus) -> bool:
-        """Return whether this node has recently applied an entry or reached the quorum.
+        """Return whether this node has recently applied an entry or completed a ReadIndex.
 
         `status` alone does not reveal an outage. If the cluster keeps its log in etcd, a node that
         has lost contact with etcd still reports the last leader that it knew.

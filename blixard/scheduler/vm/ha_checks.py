@@ -36,7 +36,8 @@ def check_spec(state: ClusterState, spec: VmSpec) -> None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"a replica that is updated every {spec.protect.every_seconds} s lags by more than "
-            f"{spec.max_loss_seconds} s at times: raise max_loss, or lower the interval",
+            f"max_loss ({spec.max_loss_seconds} s) at times: raise max_loss, or replicate more "
+            "often",
             field="spec.max_loss_seconds",
         )
 

@@ -106,7 +106,7 @@ class NbdReader:
 def find_unchanged_files(
     directory: Path, paths: Sequence[str], since: str, checkpoint: str
 ) -> set[str]:
-    """Return the files that are unchanged since the checkpoint `since`. Blocks.
+    """Return the files that are unchanged since the checkpoint `since`. This call blocks.
 
     This is for read-only volumes, which cannot store a bitmap. Instead, each file's inode, size and
     modification time are compared with the values recorded at `since`. The current values are then
@@ -130,7 +130,10 @@ def find_unchanged_files(
 
 
 def is_unchanged(directory: Path, path: str, since: str) -> bool:
-    """Check one file like `find_unchanged_files`, but without recording anything. Blocks."""
+    """Check one file like `find_unchanged_files`, but without recording anything.
+
+    This call blocks.
+    """
     file = directory / STAMP_FILE
     with file_errors(f"reading {file}"):
         recorded = json.loads(file.read_bytes()) if file.exists() else {}

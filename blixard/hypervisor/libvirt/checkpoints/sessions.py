@@ -159,7 +159,7 @@ class CheckpointExports:
             await self._jobs.reader_lock.end(uuid, reason)
 
     async def before_volume_change(self, domain: Domain, *, running: bool) -> None:
-        """End the domain's read session if it exports other volumes than `domain` specifies.
+        """End a read session whose volumes differ from those in the new definition `domain`.
 
         :param running: True to end only a session of a running guest, False to end only a session
             of a stopped domain.
@@ -335,7 +335,7 @@ class CheckpointExports:
         return freeze_result, readers
 
     def read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
-        """Return a domain's firmware variables and TPM state. Blocks."""
+        """Return a domain's firmware variables and TPM state. This call blocks."""
         variables = nvram_tpm.read(
             Path(domain_disks.nvram_path) if domain_disks.nvram_path else None
         )
@@ -351,7 +351,7 @@ async def _check_stopped_disks(since: str, domain_disks: DomainDisks) -> None:
     for disk in domain_disks.disks:
         path = Path(disk.path)
         # Skip the slow check of a large file that has an intact bitmap. The bitmap shows that QEMU
-        # closed the file cleanly, and only the changed blocks will be read.
+        # closed the file cleanly. Besides, the caller will read only the changed blocks.
         if disk.bitmaps.get(since) and await asyncio.to_thread(_exceeds_quick_check, path):
             continue
         if problem := await find_damage(path):
@@ -368,7 +368,7 @@ def _exceeds_quick_check(path: Path) -> bool:
 def _choose_selections(
     domain_disks: DomainDisks, since: str, checkpoint: str
 ) -> dict[str, ExtentSelection]:
-    """Choose which blocks to report for each disk, by target name. Blocks."""
+    """Choose which blocks to report for each disk, by target name. This call blocks."""
     root, *volumes = domain_disks.disks
     incremental = root.bitmaps.get(since, False)
     read_only = [disk.path for disk in volumes if disk.read_only]

@@ -69,7 +69,7 @@ class DedicatedPool:
 
 
 def call_on_new_connection(uri: str, function: Callable[[Any], T]) -> T:
-    """Return `function(virConnect)`, using a connection opened for this call. Blocks."""
+    """Return `function(virConnect)`, using a connection opened for this call. This call blocks."""
     ensure_event_loop()
     connect = libvirt.open(uri)
     try:

@@ -120,8 +120,8 @@ def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Press the ACPI power button. The guest agent is not used, because it could block.
 
     libvirt can signal only a running guest, so a paused guest is resumed first. If a full disk
-    makes the guest pause again immediately, the guest is treated as ignoring the button. If QEMU
-    hangs, the button is not pressed, because the call would block.
+    makes the guest pause again immediately, this function returns without an error, as if the guest
+    had ignored the button. If QEMU hangs, the button is not pressed, because the call would block.
     """
     domain = require_managed(connect, uuid, owner)
     if is_qemu_busy(domain):
@@ -196,7 +196,7 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
 
 def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
-    """Grow a volume through the running guest. Return False if the guest is not using it."""
+    """Make QEMU grow a running guest's volume. Return False if the guest is not using it."""
     domain = find_managed(connect, uuid, owner)
     if domain is None:
         return False

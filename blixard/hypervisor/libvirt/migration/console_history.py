@@ -28,7 +28,10 @@ _log = structlog.get_logger(__name__)
 
 
 def files_to_send(log: Path) -> dict[str, Path]:
-    """Return a log's files, newest first, under names that `target_path` accepts. Blocks."""
+    """Return a log's files, newest first, under names that `target_path` accepts.
+
+    This call blocks.
+    """
     newest = [log] if log.is_file() else []
     files = {f"log/{number}": path for number, path in enumerate([*newest, *_rotated_logs(log)])}
     inodes = {path.stat().st_ino for path in files.values()}
@@ -52,7 +55,7 @@ def target_path(name: str, log: Path) -> Path:
 
 
 def compact(log: Path) -> None:
-    """Merge small rotated logs and delete the oldest logs. Blocks.
+    """Merge small rotated logs and delete the oldest logs. This call blocks.
 
     This keeps the number of log files from growing with each migration.
 
