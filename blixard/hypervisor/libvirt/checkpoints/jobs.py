@@ -116,8 +116,10 @@ class BackupJobs:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     _log.warning("failed to list the frozen guests: %s", error)
-                continue  # a reconnection to libvirtd calls `schedule_cleanup` again
-            if not all(await asyncio.gather(*map(self._lock_and_clean_up, uuids))):
+                is_done = False
+            else:
+                is_done = all(await asyncio.gather(*map(self._lock_and_clean_up, uuids)))
+            if not is_done:
                 self._cleanup_requested = True
                 await asyncio.sleep(CLEANUP_RETRY_SECONDS)
 
