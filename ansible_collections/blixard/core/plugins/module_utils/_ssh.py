@@ -51,7 +51,8 @@ class SshConnection(http.client.HTTPConnection):
         with tempfile.TemporaryFile() as stderr_file:
             try:
                 with process_end:
-                    process = subprocess.Popen(
+                    # run_command waits for the process to exit, but ssh must run as long as the connection.
+                    process = subprocess.Popen(  # pylint: disable=ansible-bad-function
                         arguments, stdin=process_end.fileno(), stdout=process_end.fileno(), stderr=stderr_file
                     )
                 threading.Thread(target=process.wait, daemon=True).start()
