@@ -241,7 +241,9 @@ async def test_failover_to_a_missing_replica_starts_no_guest(
 ) -> None:
     replica_host = guest.hosts[guest.replica.node]
     await stop_source(guest, monkeypatch)
-    shutil.rmtree(replica_host.layout.replicas / guest.uuid)
+    # The replica node may still be handling the source's last connection.
+    async with replica_host.replicas.open_replica(guest.uuid) as replica:
+        shutil.rmtree(replica.directory)
     fail_over(guest)
     await guest.until(lambda: guest.vm.state is VmState.FAILED)
     assert guest.vm.report.message.startswith("failed to promote the VM's replica: ")

@@ -381,8 +381,9 @@ async def test_full_replica_node_keeps_its_replica_and_reports_the_error(guest: 
 
 
 async def test_damaged_replica_is_rebuilt(guest: Guest) -> None:
-    (delta,) = guest.hosts[guest.replica.node].layout.replicas.glob("*/delta-*")
-    delta.unlink()
+    async with guest.hosts[guest.replica.node].replicas.open_replica(guest.uuid) as replica:
+        (delta,) = replica.directory.glob("delta-*")
+        delta.unlink()
     await guest.replicate()
     assert guest.sent[-1][0] > MIB
     assert await guest.promoted_disks() == guest.disks()
