@@ -19,6 +19,9 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 NAME = "e2e-rotation"
 LINE_BYTES = 9
 SECONDS = 120.0
+# The emulated serial port writes one byte per system call. Three rotations take almost a minute on
+# an idle machine, and several times as long next to other guests.
+OUTPUT_SECONDS = 900.0
 
 
 def counting_boot_sector() -> bytes:
@@ -63,7 +66,7 @@ def directory(client: Client, node: DaemonProcess) -> Path:
 
 
 def wait_for_rotations(directory: Path, times: int) -> None:
-    deadline = time.monotonic() + SECONDS
+    deadline = time.monotonic() + OUTPUT_SECONDS
     while not (directory / f"console.log.{times - 1}").exists():
         assert time.monotonic() < deadline, f"not rotated {times} times"
         time.sleep(0.05)
@@ -77,6 +80,7 @@ def check_consecutive(data: bytes) -> int:
     return len(numbers)
 
 
+@pytest.mark.timeout(OUTPUT_SECONDS + 3 * SECONDS)
 def test_follow_wait_and_tail_see_one_stream_across_rotations(
     client: Client, node: DaemonProcess, directory: Path
 ) -> None:
@@ -95,7 +99,7 @@ def test_follow_wait_and_tail_see_one_stream_across_rotations(
                     NAME,
                     [WaitCondition.CONSOLE],
                     console_text=encode_number(500_000),
-                    timeout_seconds=SECONDS,
+                    timeout_seconds=OUTPUT_SECONDS,
                 ).console_line
             )
 
