@@ -65,14 +65,15 @@ retry_failed() {
     done
 }
 
-# show_failed LOG...: repeats the end of each failed leg's output, for CI systems that keep only the
-# end of a run's output.
+# show_failed LOG...: repeats the end of each failed or flaky leg's output, without the list of slow
+# tests, for CI systems that keep only the end of a run's output.
 show_failed() {
     local line result name
     for line in "${LEGS[@]}"; do
         read -r result _ _ name <<<"$line"
-        if [ "$result" != FAILED ] || [ $# -eq 0 ]; then continue; fi
-        awk -v head="== $name" 'FNR == 1 || /^== / { within = $0 == head } within' "$@" | tail -n 60 | cut -c1-300
+        if [ "$result" = passed ] || [ $# -eq 0 ]; then continue; fi
+        awk -v head="== $name" 'FNR == 1 || /^== / { within = $0 == head } within && !/^[0-9.]+s (call|setup|teardown) /' "$@" |
+            tail -n 60 | cut -c1-300
     done
 }
 

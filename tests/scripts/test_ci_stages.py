@@ -67,3 +67,13 @@ def test_a_broken_suite_stays_failed(tmp_path: Path, text: str, retried: bool) -
     assert table[1].startswith("FAILED")
     assert any("retry of" in line for line in table) == retried
     assert table[-1] == "failed"
+
+
+@pytest.mark.parametrize(
+    ("result", "shown"), [("FAILED", True), ("flaky", True), ("passed", False)]
+)
+def test_cause_of_a_failure_is_repeated(tmp_path: Path, result: str, shown: bool) -> None:
+    log = tmp_path / "lane.log"
+    log.write_text("== one\nthe cause\n" + "1.50s call     test_a\n" * 100 + "== two\nunrelated\n")
+    output = bash(f"LEGS=('{result} 1 1 one' 'passed 1 1 two'); show_failed {log}").stdout
+    assert output == ("== one\nthe cause\n" if shown else "")
