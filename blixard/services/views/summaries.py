@@ -12,6 +12,7 @@ from blixard.model.standby import Protection
 from blixard.services.views import records
 from blixard.services.views.ha import cluster_blocker
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import describe_move, disks_of
 from blixard.state.replication import split_brains
 from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.vm.crashes import pending_crash
@@ -51,12 +52,12 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
     )
 
 
-def is_volatile(record: VmRecord) -> bool:
+def is_volatile(record: VmRecord, state: ClusterState) -> bool:
     """Return whether a VM's summary can change with time, or with any part of the state.
 
-    If the result is False, the summary depends only on the VM's record, on whether its node is
-    reachable or cordoned, and on the disks that its failovers have left behind. Update this
-    function when `records.status` gets a new input.
+    If the result is False, the summary depends only on the VM's record and on the records that
+    `indirectly_changed_vms` compares. Update one of the two functions when `records.status` gets a
+    new input.
     """
     spec = record.spec
     return bool(
@@ -66,6 +67,7 @@ def is_volatile(record: VmRecord) -> bool:
         or spec.placement != _UNCONSTRAINED
         or record.moving is not UNSET
         or pending_crash(record)
+        or (state.pools and any(map(describe_move, disks_of(state, record))))
     )
 
 

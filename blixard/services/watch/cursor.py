@@ -63,7 +63,7 @@ def changes_since(old: ClusterState, snapshot: Snapshot) -> Changes:
 
 def _vm_keys(old: ClusterState, new: ClusterState) -> list[str]:
     uuids = differences.written_vms(old, new) | differences.indirectly_changed_vms(old, new)
-    uuids.update(vm.uuid for vm in new.visible_vms() if is_volatile(vm))
+    uuids.update(vm.uuid for vm in new.visible_vms() if is_volatile(vm, new))
     return [
         uuid
         for uuid in uuids

@@ -10,6 +10,7 @@ from rpds import HashTrieMap
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
+from blixard.state.pools.disks import access_blocker
 from blixard.state.scope import ScopedState
 
 Table: TypeAlias = "HashTrieMap[str, Any]"
@@ -41,7 +42,8 @@ def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
 def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
     """Return the UUIDs of the VMs whose API view is affected by a change to another record.
 
-    That record is the VM's node, or a disk that a failover of the VM has left behind.
+    That record is the VM's node, a pool on that node, one of the VM's volumes, or a disk that a
+    failover of the VM has left behind.
     """
     uuids: set[str] = set()
     for node in {*changed_keys(old.nodes, new.nodes), *changed_keys(old.cordons, new.cordons)}:
@@ -49,7 +51,22 @@ def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
             uuids.update(new.vms_by_node.get(node, ()))
     for key in changed_keys(old.old_disks, new.old_disks):
         uuids.update(state.old_disks[key].vm for state in (old, new) if key in state.old_disks)
+    for node in _nodes_with_changed_pool_access(old, new):
+        uuids.update(new.vms_by_node.get(node, ()))
+    if old.pools or new.pools:  # a VM's status mentions its volumes only in messages about pools
+        for volume in changed_keys(old.volumes, new.volumes):
+            uuids.update(new.vms_by_volume.get(volume, ()))
     return uuids
+
+
+def _nodes_with_changed_pool_access(old: ClusterState, new: ClusterState) -> set[str]:
+    # Compare only the problems, because the reported free space changes all the time.
+    return {
+        node
+        for name in changed_keys(old.pools, new.pools)
+        for node in new.nodes
+        if access_blocker(old, [name], node) != access_blocker(new, [name], node)
+    }
 
 
 def affects_volatile_vms(old: ClusterState, new: ClusterState) -> bool:

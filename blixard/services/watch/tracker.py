@@ -173,7 +173,7 @@ class Tracker:
 
     def _put_vm(self, vm: VmRecord, *, always: bool) -> None:
         self._put(WatchKind.VMS, vm.uuid, vm_summary(vm, self._state), always=always)
-        if is_volatile(vm):
+        if is_volatile(vm, self._state):
             self._volatile[vm.uuid] = None
 
     def _update_operations(self, old: ClusterState) -> Iterator[None]:

@@ -8,11 +8,13 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
+from blixard.model.pool import DiskLocation, PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import VmSummary, WatchKind
 from blixard.model.standby import Protect, StandbyRecord
-from blixard.model.vm import VmState
+from blixard.model.vm import DiskSpec, VmState
+from blixard.model.volume import VolumeRecord
 from blixard.services.watch import cursor
 from blixard.services.watch.snapshot import Snapshot
 from blixard.services.watch.tracker import Tracker
@@ -62,6 +64,43 @@ def test_an_unreachable_node_changes_its_vms_and_their_replicas(state: ClusterSt
     after = update(tracker, told(state, c.NoteSilence(node="n2", silent=True)))
     assert (rows(after)["plain"].state, late_count(after)) == (VmState.UNKNOWN, 10)
     assert set(cursor.changes_since(state, after).keys[WatchKind.VMS]) == set(state.vms)
+
+
+def with_pool(state: ClusterState, problem: str = "", free_mib: int = 100) -> ClusterState:
+    report = PoolReport(problem=problem, size_mib=100, free_mib=free_mib)
+    spec = PoolSpec(name="nas", path="/nas")
+    pool = PoolRecord(spec, "a" * 16, reports={"n2": report}, verified=("n2",))
+    return replace(state, pools=state.pools.insert("nas", pool))
+
+
+def test_a_pool_outage_changes_the_vms_of_the_pool(state: ClusterState) -> None:
+    (vm,) = state.vms_on("n2")
+    vm = replace(vm, spec=replace(vm.spec, pool="nas"), root_location=DiskLocation(pool="nas"))
+    state = vm_table.put(with_pool(state), vm)
+    tracker = Tracker([WatchKind.VMS], clock=lambda: 0.0)
+    assert rows(update(tracker, state))["plain"].message == ""
+    during = update(tracker, with_pool(state, "it is not mounted"))
+    assert rows(during)["plain"].message.endswith("on node n2: it is not mounted")
+    assert vm.uuid in cursor.changes_since(state, during).keys[WatchKind.VMS]
+    after = update(tracker, with_pool(state, free_mib=50))
+    assert rows(after)["plain"].message == ""
+    assert vm.uuid not in cursor.changes_since(state, after).keys[WatchKind.VMS]
+
+
+def test_the_move_of_a_volume_changes_its_vm(state: ClusterState) -> None:
+    (vm,) = state.vms_on("n2")
+    vm = replace(vm, spec=replace(vm.spec, disks=(DiskSpec(volume="data", size_mib=4),)))
+    volume = VolumeRecord(name="data", uuid="v", node="n2", size_mib=4)
+    state = vm_table.put(with_pool(state), vm)
+    tracker = Tracker([WatchKind.VMS], clock=lambda: 0.0)
+
+    def message(volume: VolumeRecord) -> str:
+        changed = replace(state, volumes=state.volumes.insert("data", volume))
+        return rows(update(tracker, changed))["plain"].message
+
+    assert message(volume) == ""
+    assert message(replace(volume, pool="nas")).startswith("moving volume data to pool nas")
+    assert message(volume) == ""
 
 
 def test_a_resumed_stream_skips_only_rows_that_cannot_have_changed(state: ClusterState) -> None:
