@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 Reading = Mapping[str, float]
-"""The fields of `blixard.hypervisor.contract.usage.UsageCounters`, by name."""
+"""The fields of `blixard.hypervisor.contract.usage.UsageCounters` and the I/O limits, by name."""
 
 # Each name is a field of a reading, followed by _total for a counter.
 _HOST = {
@@ -33,6 +33,9 @@ _VM = {
     "disk_written_bytes_total": "Bytes that a VM has written to the host's storage.",
     "network_received_bytes_total": "Bytes received by a VM, excluding user-mode networking.",
     "network_transmitted_bytes_total": "Bytes sent by a VM, excluding user-mode networking.",
+    "disk_limit_bytes_per_second": "A VM's disk rate limit, if it has one.",
+    "disk_limit_operations_per_second": "A VM's disk IOPS limit, if it has one.",
+    "network_limit_bytes_per_second": "A VM's rate limit per network interface, if it has one.",
 }
 
 
@@ -73,5 +76,6 @@ class _ReadingCollector(Collector):
             kind = GaugeMetricFamily if field == name else CounterMetricFamily
             family = kind(f"{self._prefix}_{name}", description, labels=self._labelnames)
             for values, reading in self.readings.items():
-                family.add_metric(values, reading[field])
+                if field in reading:
+                    family.add_metric(values, reading[field])
             yield family

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import asdict
 
+from blixard.model.vm import VmSpec
+from blixard.model.volume import MIB
 from blixard.observability.usage_metrics import UsageMetrics
 from blixard.state.cluster import ClusterState
 from blixard.usage.history import HOST
 from blixard.usage.recorder import UsageRecorder
+
+_BYTES_PER_MBIT = 125_000
 
 
 async def update_usage_metrics(
@@ -22,8 +26,18 @@ async def update_usage_metrics(
     metrics.set(
         asdict(counters[HOST]) if counters else None,
         {
-            (vm.name, vm.owner): asdict(reading)
+            (vm.name, vm.owner): asdict(reading) | _io_limits(vm.spec)
             for uuid, reading in counters.items()
             if (vm := state.vms.get(uuid)) is not None and vm.node == local_node
         },
     )
+
+
+def _io_limits(spec: VmSpec) -> dict[str, int]:
+    """Return the limits that a VM has, in the units of the usage counters."""
+    limits = {
+        "disk_limit_bytes_per_second": spec.disk_limit_mib_per_second * MIB,
+        "disk_limit_operations_per_second": spec.disk_limit_iops,
+        "network_limit_bytes_per_second": spec.network_limit_mbit_per_second * _BYTES_PER_MBIT,
+    }
+    return {name: limit for name, limit in limits.items() if limit}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any
 
 import pytest
@@ -13,7 +14,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
-from blixard.model.vm import DesiredState, WaitCondition
+from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.usage.rates import newest_sample_ms
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.usage import manual_sampling, take_samples  # noqa: F401
@@ -181,3 +182,24 @@ async def test_metrics_have_series_only_for_running_vms(busy: InProcessNode) -> 
     assert 'vm="shop"' not in await scrape()
     await take_samples(busy.runtime.node_ctx.usage)
     assert names(await listed(busy)) == ["large", "small"]
+
+
+async def test_metrics_have_the_io_limits_that_are_set(busy: InProcessNode) -> None:
+    async def limits() -> dict[str, float]:
+        text = (await busy.pipeline.metrics_text(ROLES[Role.METRICS])).decode()
+        series = re.findall(r"^blixard_vm_(\w+_limit_\w+)\{.*\} (.+)$", text, re.MULTILINE)
+        return {name: float(value) for name, value in series}
+
+    assert await limits() == {}
+    await busy.apply(
+        "small",
+        nics=(NicSpec(network="nat"),),
+        disk_limit_mib_per_second=2,
+        disk_limit_iops=500,
+        network_limit_mbit_per_second=8,
+    )
+    rates = {"disk_limit_bytes_per_second": 2_097_152, "network_limit_bytes_per_second": 1_000_000}
+    assert await limits() == rates | {"disk_limit_operations_per_second": 500}
+    remove = r.UpdateVmRequest(spec=VmSpec(name="small"), update_mask=("disk_limit_iops",))
+    await busy.call("VmService/UpdateVm", remove)
+    assert await limits() == rates
