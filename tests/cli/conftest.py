@@ -80,7 +80,8 @@ async def spawn(endpoint: str) -> AsyncIterator[Spawn]:
             "blixard.cli",
             *arguments,
             cwd=REPOSITORY,
-            env={**os.environ, "BLIXARD_ENDPOINT": endpoint},
+            # With an inherited TERM=dumb, the command would draw no progress bars.
+            env={**os.environ, "BLIXARD_ENDPOINT": endpoint, "TERM": "xterm"},
             **{**pipes, **settings},
         )
         started.append(process)

@@ -31,6 +31,7 @@ FOREIGN = re.compile(
 )
 
 
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs a Git checkout to list the files")
 def test_no_file_points_to_a_foreign_source() -> None:
     names = subprocess.check_output(["git", "ls-files", "-z"], cwd=ROOT, text=True).split("\0")
     files = [ROOT / name for name in names if (ROOT / name).is_file()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,7 +16,7 @@ from blixard.state.cluster import ClusterState
 from blixard.usage import rings
 from blixard.usage.history import HOST, UsageHistory
 from blixard.usage.recorder import UsagePorts, UsageRecorder
-from tests.support.storage.fuse_mount import fuse_mount
+from tests.support.storage.fuse_mount import fuse_mount, needs_fuse
 from tests.support.usage import manual_sampling  # noqa: F401
 
 
@@ -57,7 +56,7 @@ async def running(data_dir: Path) -> AsyncIterator[Node]:
         await node.recorder.close()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+@needs_fuse
 async def test_sampling_continues_on_a_hung_mount_and_the_history_catches_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
