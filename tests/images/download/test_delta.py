@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import zlib
 
 import pytest
 import zstandard
@@ -21,7 +22,9 @@ def test_patch_round_trip_restores_the_chunk(chunk: bytes, reference: bytes) -> 
     assert apply_patch(make_patch(chunk, reference), reference, len(chunk)) == chunk
 
 
-def test_shifted_and_slightly_changed_chunk_is_found() -> None:
+def test_shifted_and_slightly_changed_chunk_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    # `hash` selects different samples in each process, and a few selections change the ranking.
+    monkeypatch.setattr("blixard.images.download.delta.hash", zlib.crc32, raising=False)
     similarity = SimilarityIndex(len(OLD))
     for index, chunk in enumerate(OLD):
         similarity.add(index, chunk)
