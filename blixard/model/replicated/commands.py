@@ -59,7 +59,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 18
+FEATURE_LEVEL = 19
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
@@ -178,6 +178,12 @@ NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18
 """Feature level that adds security groups."""
+POOL_FENCING_LEVEL = 19
+"""Feature level from which nodes report whether a shared pool is safe for automatic failover."""
+NODE_HEALTH_LEVEL = 19
+"""Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
+BACKGROUND_VERIFICATION_LEVEL = 19
+"""Feature level from which a promoted replica can be verified after the guest has started."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
