@@ -30,7 +30,7 @@ from bench.report import Progress, Target
 from blixard.model.operation import ReplicaUse
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
-from tests.system.lab.moves.cluster import until
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.host import Host
 
 RATIO_MAX = 0.25
@@ -65,7 +65,7 @@ def measure(
                 disk_writes.write(vm.host, vm.name, CHANGED_MIB, next(values))
                 return _planned_use(hosts, vm).changed_bytes >= CHANGED_MIB * disk_writes.MIB
 
-            until(has_changes, "the replica lacks the changes", WAIT_SECONDS)
+            wait_until(has_changes, "the replica lacks the changes", WAIT_SECONDS)
             cost = vm.move()
             use = hosts.client.operations(vm=vm.name)[0].replica
             assert use is not None and use.used, f"the replica was not used: {use}"
@@ -85,13 +85,15 @@ def _fill_and_replicate(hosts: Hosts, vm: BlixardGuest, twin: VirshGuest) -> Non
     client = hosts.client
     client.update_vm(VmSpec(name=vm.name, disk_mib=DISK_MIB), update_mask=["disk_mib"])
     size = f"Capacity:       {DISK_MIB * disk_writes.MIB}"
-    until(lambda: size in vm.host.run("virsh", "domblkinfo", vm.name, "vda"), "the disk has grown")
+    wait_until(
+        lambda: size in vm.host.run("virsh", "domblkinfo", vm.name, "vda"), "the disk has grown"
+    )
     for guest in (vm, twin):
         disk_writes.write(guest.host, guest.name, WRITTEN_MIB, 0)
     # The long interval keeps the changes of a round from being replicated before its migration.
     protect = Protect(copies=1, every_seconds=3600)
     client.update_vm(VmSpec(name=vm.name, protect=protect), update_mask=["protect"])
-    until(lambda: _planned_use(hosts, vm).used, "the replica is complete", WAIT_SECONDS)
+    wait_until(lambda: _planned_use(hosts, vm).used, "the replica is complete", WAIT_SECONDS)
 
 
 def _planned_use(hosts: Hosts, vm: BlixardGuest) -> ReplicaUse:

@@ -28,7 +28,8 @@ from blixard.model.requests import PlanReply, Returning
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.programs.released_versions import extract_version
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.old_version import OLD_COMMIT, install_old_version
 
@@ -126,8 +127,8 @@ class _Cluster:
 
         old_init = host.init
         host.run("systemctl", "reboot", check=False)
-        until(lambda: host.init not in {0, old_init}, f"{host.name} has booted", WAIT_SECONDS)
-        until(is_back, f"{host.name} is ready", WAIT_SECONDS)
+        wait_until(lambda: host.init not in {0, old_init}, f"{host.name} has booted", WAIT_SECONDS)
+        wait_until(is_back, f"{host.name} is ready", WAIT_SECONDS)
 
     def _wait_for_replicas(self) -> None:
         def is_replicated(name: str) -> bool:
@@ -135,4 +136,4 @@ class _Cluster:
             return status is not None and [bool(c.taken_at_ms) for c in status.copies] == [True]
 
         for name in self._homes:
-            until(partial(is_replicated, name), f"{name} has a complete replica", WAIT_SECONDS)
+            wait_until(partial(is_replicated, name), f"{name} has a complete replica", WAIT_SECONDS)

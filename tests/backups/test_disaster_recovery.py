@@ -13,10 +13,11 @@ from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, join, until
+from tests.daemon.cluster.test_cluster import blixard, free_address, join
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.vm.backups import BLOCK, seeded_bytes
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
 
@@ -72,7 +73,7 @@ def test_cluster_and_its_vms_are_restored(daemons: Daemons, tmp_path: Path) -> N
             "waiting for image" in status["message"]
         )
 
-    asyncio.run(until(is_waiting_for_image))
+    asyncio.run(until(is_waiting_for_image, ignore=is_unavailable))
     run_cli(new, "cluster remove n2 --data-lost --yes")
     run_cli(new, "vm delete web1 --force --yes")
     assert "vm step failed" not in new.log, "the deletion waited for the image download to fail"

@@ -18,7 +18,8 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 from blixard.model.errors import BlixardError, Reason
 from tests.hypervisor.agent_guests import RealGuest, wait_for_observation
-from tests.support.vm.guard import stand_in_guests, wait_until
+from tests.support.vm.guard import stand_in_guests
+from tests.support.waiting import wait_until
 
 SECONDS = 180
 
@@ -39,7 +40,7 @@ class GuardProgram:
         self.wait_for(lambda status: status.serial == self._serial)
 
     def wait_for(self, condition: Callable[[Status], bool]) -> None:
-        wait_until(lambda: condition(self._files.read_status() or Status()), SECONDS)
+        wait_until(lambda: condition(self._files.read_status() or Status()), seconds=SECONDS)
 
 
 @pytest.fixture

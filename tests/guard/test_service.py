@@ -13,7 +13,8 @@ from blixard.guard.files import GuardFiles
 from blixard.guard.messages import Instructions, WatchdogRequest
 from blixard.guard.processes import GuestProcess, QemuProcesses, combined_state
 from blixard.guard.service import Guard
-from tests.support.vm.guard import RecordingWatchdog, StandInGuest, stand_in_guests, wait_until
+from tests.support.vm.guard import RecordingWatchdog, StandInGuest, stand_in_guests
+from tests.support.waiting import wait_until
 
 WATCHDOG = WatchdogRequest("/dev/stand-in", 15)
 StartGuest = Callable[..., StandInGuest]

@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 from blixard.model.placement import PlacementSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.support.clusters.lab_cluster import wait_until
+from tests.support.waiting import wait_until
 from tests.support.web import journey
 from tests.support.web.accessibility import assert_accessible
 from tests.support.web.browser import navigate

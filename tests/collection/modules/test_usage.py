@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.collection.modules.conftest import SMALL, Task
-from tests.support.clusters.lab_cluster import wait_until
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow

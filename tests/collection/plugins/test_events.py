@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import runpy
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -25,6 +25,7 @@ from blixard.state.cluster import ClusterState
 from tests.collection.plugins.conftest import damage_an_image
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.waiting import until
 
 EXTENSIONS = ROOT / "ansible_collections/blixard/core/extensions"
 SOURCE = runpy.run_path(str(EXTENSIONS / "eda/plugins/event_source/events.py"))
@@ -54,9 +55,7 @@ async def running_source(daemon: DaemonProcess, **options: object) -> AsyncItera
         task.cancel()
 
 
-async def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await asyncio.sleep(0.05)  # polling: files and logs send no notifications
+# polling: files and logs send no notifications
 
 
 async def make_volumes(daemon: DaemonProcess, *names: str) -> None:
@@ -71,17 +70,17 @@ async def test_no_event_is_lost_or_repeated_across_restarts(
 ) -> None:
     file = tmp_path / "state" / "index"
     async with running_source(daemon, types=["change"], index_file=str(file)) as received:
-        await wait_until(file.exists)
+        await until(file.exists)
         await make_volumes(daemon, "a")
         (first,) = await received.until(resource="volume/a")
-        await wait_until(lambda: _position.load(file) == (first["cluster"], first["index"]))
+        await until(lambda: _position.load(file) == (first["cluster"], first["index"]))
     await make_volumes(daemon, "b", "c")
     async with running_source(
         daemon, types=["change"], index_file=str(file), after_index=0
     ) as received:
         assert [item["name"] for item in await received.until(name="c")] == ["b", "c"]
         daemon.kill()
-        await wait_until(lambda: "the cluster is unreachable" in caplog.text)
+        await until(lambda: "the cluster is unreachable" in caplog.text)
         await asyncio.to_thread(daemon.start)
         await make_volumes(daemon, "d")
         events = await received.until(name="d")
@@ -109,7 +108,7 @@ async def test_index_from_another_cluster_is_discarded(
     async with running_source(
         daemon, types=["change"], index_file=str(tmp_path / "index")
     ) as received:
-        await wait_until(lambda: "from another cluster" in caplog.text)
+        await until(lambda: "from another cluster" in caplog.text)
         await make_volumes(daemon, "new")
         assert len(await received.until(name="new")) == 1
 
@@ -123,7 +122,7 @@ async def test_state_changes_and_image_damage_produce_events(
         running_source(daemon, index_file=str(file)) as got,
         AsyncClient(daemon.endpoint) as client,
     ):
-        await wait_until(file.exists)
+        await until(file.exists)
         assert got.queue.empty()
         await client.pause_vm("web1")
         await got.until(type="vm_state", name="web1", previous="running", state="paused")
@@ -215,7 +214,7 @@ async def test_events_arrive_without_waiting_for_the_interval(
         running_source(daemon, interval=3600, index_file=str(file)) as got,
         AsyncClient(daemon.endpoint) as client,
     ):
-        await wait_until(file.exists)
+        await until(file.exists)
         await client.pause_vm("db1")
         *_, event = await got.until(type="vm_state", name="db1", state="paused")
     assert (event["node"], event["tenant"], event["labels"]) == ("n1", "default", {"tier": "db"})
@@ -232,7 +231,7 @@ async def test_source_polls_if_a_policy_denies_watch(daemons: Daemons, tmp_path:
             "token": await client.create_token("rules", Role.AUDITOR),
         }
         async with running_source(daemon, index_file=str(file), **options) as got:
-            await wait_until(file.exists)
+            await until(file.exists)
             await client.set_policy(
                 "lists", 'forbid (principal, action == Action::"WatchService/Watch", resource);'
             )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import random
 import threading
@@ -92,13 +91,6 @@ def held_syncs(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[threading.Even
             yield release, begun
         finally:
             release.set()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Let the loop run until a thread has made ``condition`` true."""
-    async with asyncio.timeout(60):
-        while not condition():
-            await asyncio.sleep(0.001)
 
 
 def plant(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> list[int]:

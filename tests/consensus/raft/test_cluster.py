@@ -24,9 +24,9 @@ from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.cluster import QUICK, SECONDS, Cluster, running
-from tests.consensus.raft.harness import until
 from tests.consensus.raft.state_machines import Ledger, assert_event_loop_responsive
 from tests.support.tasks import start_task
+from tests.support.waiting import until
 
 
 def change(op: ConfChangeOp, node: int) -> ConfChange:

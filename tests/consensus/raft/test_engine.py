@@ -11,9 +11,10 @@ import pytest
 from blixard.consensus.ports import Consensus
 from blixard.consensus.storage.record import PAYLOAD_BYTES_MAX
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.raft.harness import held_syncs, make, running, until
+from tests.consensus.raft.harness import held_syncs, make, running
 from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
+from tests.support.waiting import until
 
 FIRST = 3
 """Index of the first command, after the bootstrap entry and the leader's empty entry."""

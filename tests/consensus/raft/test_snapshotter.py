@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.raft.harness import open_store, plant, running, until
+from tests.consensus.raft.harness import open_store, plant, running
 from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
+from tests.support.waiting import until
 
 
 def snapshots(directory: Path) -> list[int]:

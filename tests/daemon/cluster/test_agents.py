@@ -12,10 +12,10 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Member, Role
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
-from tests.daemon.cluster.test_cluster import until
 from tests.daemon.test_lifecycle import get
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ async def test_agent_runs_vms_and_survives_the_loss_of_each_voter(tmp_path: Path
                 status, body = await asyncio.to_thread(get, daemon, "/ready")
                 return status == 503 and "is not receiving updates from the cluster" in str(body)
 
-            await until(reports_not_ready)
+            await until(reports_not_ready, ignore=is_unavailable)
             await cluster.recover()
             after = (await agent.vm("web1")).status
             assert (after.state, after.since_ms) == (VmState.RUNNING, before.since_ms)
@@ -71,7 +71,7 @@ async def test_nodes_change_between_the_voter_and_agent_roles() -> None:
                     members = {member.name: member for member in (await first.members()).members}
                     return condition(members[name])
 
-                await until(is_satisfied)
+                await until(is_satisfied, ignore=is_unavailable)
 
             await first.set_member_role("a1", MemberRole.VOTER)
             await wait_for_member("a1", lambda member: member.votes)

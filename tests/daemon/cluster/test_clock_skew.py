@@ -14,10 +14,11 @@ from blixard.model.cluster import Member, Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import free_address, join, until
+from tests.daemon.cluster.test_cluster import free_address, join
 from tests.daemon.cluster.test_members import leader
 from tests.support.clocks.wall_clock import WallClock
 from tests.support.programs.daemon import DaemonProcess
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
 
@@ -58,7 +59,7 @@ async def cluster(daemons: Daemons, size: int) -> dict[str, Host]:
         async with hosts[0].client() as client:
             return [member.votes for member in (await client.members()).members] == [True] * size
 
-    await until(all_vote)
+    await until(all_vote, ignore=is_unavailable)
     return {host.name: host for host in hosts}
 
 
@@ -76,7 +77,7 @@ async def test_leader_with_a_wrong_clock_steps_down_and_reports_why(daemons: Dae
         seen = await next(iter(hosts.values())).member(skewed.name)
         return not seen.leads and seen.clock is not None and seen.clock.wrong
 
-    await until(has_stepped_down)
+    await until(has_stepped_down, ignore=is_unavailable)
     async with skewed.client() as client:
         with pytest.raises(BlixardError, match=f"clock of {skewed.name} is 6 h ahead") as caught:
             await client.create_token("refused", Role.VIEWER)
@@ -91,7 +92,7 @@ async def test_leader_with_a_wrong_clock_steps_down_and_reports_why(daemons: Dae
         async with skewed.client() as client:
             return (await client.health()).healthy
 
-    await until(is_healthy_again)
+    await until(is_healthy_again, ignore=is_unavailable)
     async with skewed.client() as client:
         await client.create_token("taken", Role.VIEWER)
 
@@ -111,7 +112,7 @@ async def test_two_nodes_with_clock_skew_accept_changes_and_report_the_offset(
         # Wait for both nodes. A node that last saw its peer's wrong time, and now has the same
         # time, would conclude that the clocks agree.
         for host in hosts.values():
-            await until(partial(sees_skew, host))
+            await until(partial(sees_skew, host), ignore=is_unavailable)
         for name, host in hosts.items():
             async with host.client() as client:
                 await client.create_token(f"{skewed.name}-wrong-at-{name}", Role.VIEWER)

@@ -6,7 +6,6 @@ import asyncio
 import json
 import socket
 import ssl
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -14,16 +13,15 @@ from cryptography import x509
 
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import MemberState, Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import names_of
 from tests.conftest import Daemons
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import DaemonProcess
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
-
-TIMEOUT_SECONDS = 120.0
 
 
 def free_address() -> str:
@@ -46,16 +44,7 @@ def blixard(daemon: DaemonProcess, *arguments: str, given: str = "") -> Any:
     return json.loads(result.stdout)
 
 
-async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        while True:
-            try:
-                if await condition():
-                    return
-            except BlixardError as error:
-                if error.code is not Code.UNAVAILABLE:
-                    raise
-            await asyncio.sleep(0.1)  # there is no event to wait for
+# there is no event to wait for
 
 
 async def join(first: DaemonProcess, joining: DaemonProcess, role: MemberRole) -> None:
@@ -85,7 +74,7 @@ async def test_three_nodes_form_a_cluster_and_survive_leader_failover(daemons: D
                 member.votes and member.state is MemberState.READY for member in members
             )
 
-        await until(all_vote)
+        await until(all_vote, ignore=is_unavailable)
         await client1.create_token("kept", Role.VIEWER)
         assert [token.name for token in await client3.tokens()] == ["kept"]
 
@@ -95,13 +84,13 @@ async def test_three_nodes_form_a_cluster_and_survive_leader_failover(daemons: D
             await client3.create_token("later", Role.VIEWER)
             return True
 
-        await until(can_write)
+        await until(can_write, ignore=is_unavailable)
         await asyncio.to_thread(first.start)
 
         async def caught_up() -> bool:
             return {"kept", "later"} <= {token.name for token in await client1.tokens()}
 
-        await until(caught_up)
+        await until(caught_up, ignore=is_unavailable)
 
         for daemon in hosts:
             await asyncio.to_thread(daemon.kill)
@@ -113,7 +102,7 @@ async def test_three_nodes_form_a_cluster_and_survive_leader_failover(daemons: D
                 "n3",
             }
         await asyncio.to_thread(first.start)
-        await until(caught_up)
+        await until(caught_up, ignore=is_unavailable)
 
 
 async def test_removed_node_can_rejoin_or_become_standalone(daemons: Daemons) -> None:
@@ -134,7 +123,7 @@ async def test_removed_node_can_rejoin_or_become_standalone(daemons: Daemons) ->
             status = await client2.status()
             return status.cluster_id != cluster and [node.name for node in status.nodes] == ["n2"]
 
-        await until(is_standalone)
+        await until(is_standalone, ignore=is_unavailable)
 
 
 async def test_learner_renews_its_certificate_and_gets_the_ca_key_on_promotion(
@@ -159,5 +148,5 @@ async def test_learner_renews_its_certificate_and_gets_the_ca_key_on_promotion(
     async def has_ca_key() -> bool:
         return (keys / "ca.key").exists()
 
-    await until(has_ca_key)
+    await until(has_ca_key, ignore=is_unavailable)
     assert (keys / "ca.key").read_bytes() == (first.data_dir / "pki" / "ca.key").read_bytes()

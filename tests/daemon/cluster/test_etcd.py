@@ -12,10 +12,11 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, until
+from tests.daemon.cluster.test_cluster import blixard, free_address
 from tests.support.clusters.etcd import Etcd, etcd
 from tests.support.programs.daemon import DaemonFailed, DaemonProcess
 from tests.support.security.sign_in import redeem
+from tests.support.waiting import is_unavailable, until
 
 
 @pytest.fixture
@@ -95,7 +96,7 @@ async def test_nodes_join_a_cluster_on_etcd_and_survive_leader_failover(
             await client2.create_token("later", Role.VIEWER)
             return True
 
-        await until(can_write)
+        await until(can_write, ignore=is_unavailable)
         assert (await client2.members()).leader == "n2"
         await asyncio.to_thread(first.start)
         assert {"by two", "later"} <= {token.name for token in await client1.tokens()}

@@ -13,8 +13,9 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, host, until
+from tests.daemon.cluster.test_cluster import blixard, host
 from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.waiting import is_unavailable, until
 
 
 async def cluster_of_three(daemons: Daemons) -> dict[str, DaemonProcess]:
@@ -33,7 +34,7 @@ async def cluster_of_three(daemons: Daemons) -> dict[str, DaemonProcess]:
             members = (await client.members()).members
             return [member.votes for member in members] == [True] * 3
 
-        await until(all_vote)
+        await until(all_vote, ignore=is_unavailable)
     return {created.name: created for created in hosts}
 
 
@@ -47,7 +48,7 @@ async def leader(daemon: DaemonProcess) -> str:
             found = (await client.members()).leader
             return bool(found)
 
-        await until(has_leader)
+        await until(has_leader, ignore=is_unavailable)
     return found
 
 
@@ -80,13 +81,13 @@ async def test_leadership_transfer_role_changes_and_removal_of_the_leader(daemon
                 member.name for member in (await client.members()).members if not member.votes
             ] == [other]
 
-        await until(is_demoted)
+        await until(is_demoted, ignore=is_unavailable)
         await client.set_member_role(other, MemberRole.VOTER)
 
         async def is_promoted() -> bool:
             return all(member.votes for member in (await client.members()).members)
 
-        await until(is_promoted)
+        await until(is_promoted, ignore=is_unavailable)
 
     # The leader transfers leadership, and its successor removes it.
     async with AsyncClient(hosts[successor].endpoint) as client:

@@ -20,11 +20,12 @@ from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from blixard.security.peer_id import ensure_peer_key, id_of
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import free_address, join, until
+from tests.daemon.cluster.test_cluster import free_address, join
 from tests.support.clusters.daemons import TIMEOUT_SECONDS, Cluster
 from tests.support.clusters.load import Load
 from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import is_unavailable, until
 from tests.system.linearizable.vms import IMAGE, prepare
 
 RELEASE = "833dc1959638d426c7e4c3fed1857644346a2647"
@@ -115,12 +116,12 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> 
                 async def activated() -> bool:
                     return await level(cluster, last) == FEATURE_LEVEL
 
-                await until(activated)
+                await until(activated, ignore=is_unavailable)
                 await load.wait_for_rounds()
 
             async with AsyncClient(cluster.endpoint(last)) as client:
                 await load.check(client)
-            await until(states_match(cluster, tmp_path))
+            await until(states_match(cluster, tmp_path), ignore=is_unavailable)
 
 
 def states_match(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
@@ -160,7 +161,7 @@ async def test_nodes_of_0_3_0_get_peer_ids_during_a_rolling_upgrade(tmp_path: Pa
                                 raise
                             return False  # the agent cannot reach the voter yet
 
-                    await until(renewed)
+                    await until(renewed, ignore=is_unavailable)
 
             await upgrade_to_current("a1")
             await wait_for_renewal("")  # the old voter does not support peer IDs
@@ -223,5 +224,5 @@ async def test_node_of_0_2_0_is_upgraded_and_other_nodes_join_it(
         async def both_vote() -> bool:
             return [member.votes for member in (await client.members()).members] == [True, True]
 
-        await until(both_vote)
+        await until(both_vote, ignore=is_unavailable)
         await client.update_vm(VmSpec(name="web", description="changed by the other"))

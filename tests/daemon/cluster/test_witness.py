@@ -14,10 +14,11 @@ from blixard.model.errors import BlixardError, Reason
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import VmSpec
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import free_address, host, join, until
+from tests.daemon.cluster.test_cluster import free_address, host, join
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.security.sign_in import redeem
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +43,7 @@ async def wait_for(daemon: DaemonProcess, *, voters: int, leaders: set[str]) -> 
             reply = await client.members()
             return reply.leader in leaders and sum(m.votes for m in reply.members) == voters
 
-        await until(is_settled)
+        await until(is_settled, ignore=is_unavailable)
 
 
 def key_files(daemon: DaemonProcess) -> set[str]:
@@ -98,7 +99,7 @@ async def test_two_hosts_and_a_witness_survive_the_loss_of_a_host(
         async def is_running() -> bool:
             return (await client.vm("web")).status.state == "running"
 
-        await until(is_running)
+        await until(is_running, ignore=is_unavailable)
         await asyncio.to_thread(n1.start)
 
     status = await asyncio.to_thread(run_command, "cluster", "status", BLIXARD_ENDPOINT=n2.endpoint)

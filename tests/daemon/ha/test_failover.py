@@ -14,10 +14,10 @@ from blixard.model.requests import HaStatusReply
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.model.vm_recovery import OldDiskState
-from tests.daemon.cluster.test_cluster import until
 from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.etcd import etcd
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
@@ -46,7 +46,7 @@ async def until_status(client: AsyncClient, condition: Callable[[HaStatusReply],
         return condition(await client.ha_status())
 
     try:
-        await until(holds)
+        await until(holds, ignore=is_unavailable)
     except TimeoutError:
         pytest.fail(f"timed out at {await client.ha_status()}")
 
@@ -102,7 +102,7 @@ async def test_vms_of_the_leader_fail_over_as_planned_and_get_new_replicas(
                     states = [disk.state for disk in await client.old_disks(node=dead)]
                     return states == [OldDiskState.KEPT] * 3
 
-                await until(are_disks_kept)
+                await until(are_disks_kept, ignore=is_unavailable)
                 leases = {node.lease for node in (await client.ha_status()).nodes}
                 assert leases == {LeaseState.ACTIVE}
 

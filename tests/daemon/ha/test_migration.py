@@ -12,10 +12,11 @@ from blixard.daemon.wiring import Daemon
 from blixard.guard.files import GuardFiles
 from blixard.model.operation import OperationState
 from blixard.model.vm import VmState
-from tests.daemon.ha.test_self_fencing import create_armed_vm, until, until_armed
+from tests.daemon.ha.test_self_fencing import create_armed_vm, until_armed
 from tests.daemon.migration.test_migration import settings
 from tests.support.clusters.seed_node import SeedNode
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 

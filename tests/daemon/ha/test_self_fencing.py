@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import aiohttp
@@ -20,6 +19,7 @@ from blixard.model.vm_recovery import OldDiskState
 from blixard.reconcile.ha.renewal import RENEWALS_PER_LEASE
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs]
 
@@ -33,12 +33,6 @@ SPEC = VmSpec(
     ha=HaMode.RESTART,
     max_loss_seconds=3600,
 )
-
-
-async def until(condition: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(180):
-        while not await condition():
-            await asyncio.sleep(0.1)
 
 
 async def until_armed(client: AsyncClient, node: str) -> None:

@@ -13,10 +13,10 @@ from blixard.client.aio import AsyncClient
 from blixard.model.ha import HaMode, HaState
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, VmState
-from tests.daemon.cluster.test_cluster import until
 from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.redfish import PASSWORD, HostPower, RedfishEmulator, system_uuid
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
@@ -65,7 +65,7 @@ async def protected_vm(
                 async def is_protected() -> bool:
                     return (await client.ha_status()).vms[0].state is HaState.PROTECTED
 
-                await until(is_protected)
+                await until(is_protected, ignore=is_unavailable)
                 yield cluster, client, bmcs
 
 
@@ -76,7 +76,7 @@ async def until_failed_over(client: AsyncClient) -> list[tuple[str, ...]]:
         vm = await client.vm("web")
         return (vm.node, vm.status.state) == ("n2", VmState.RUNNING)
 
-    await until(runs_on_n2)
+    await until(runs_on_n2, ignore=is_unavailable)
     records = [(event.method, *event.fields) async for event in client.audit_events()]
     return [record for record in records if record[0] in ("ban_renewals", "expire_lease")]
 
@@ -91,7 +91,7 @@ async def test_witness_forwards_renewals_and_a_bmc_confirms_the_loss_of_the_lead
         async def has_forwarded_twice() -> bool:
             return await metric(cluster, "n1", FORWARDED) >= 2
 
-        await until(has_forwarded_twice)
+        await until(has_forwarded_twice, ignore=is_unavailable)
         assert await metric(cluster, "n2", 'blixard_cluster_witness_reachable{member="n3"}') == 1
         cluster.network.heal()
         await cluster.wait_converged()
@@ -99,7 +99,7 @@ async def test_witness_forwards_renewals_and_a_bmc_confirms_the_loss_of_the_lead
         async def n1_leads() -> bool:
             return (await client.transfer_leadership("n1")).name == "n1"
 
-        await until(n1_leads)
+        await until(n1_leads, ignore=is_unavailable)
         began = time.monotonic()
         await cluster.kill("n1")
         assert await until_failed_over(client) == [("expire_lease", "fenced_by=bmc")]

@@ -10,7 +10,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_clock_skew import SIX_HOURS, cluster
-from tests.daemon.cluster.test_cluster import until
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.long  # three daemons, and two rounds of clock comparisons
 
@@ -38,7 +38,7 @@ async def test_node_is_refused_as_a_target_while_its_clock_is_wrong(
             return not await is_refused()
 
         hosts["n2"].clock.set(SIX_HOURS)
-        await until(is_refused)
+        await until(is_refused, ignore=is_unavailable)
         assert (await client.migrate_vm("web1", dry_run=True)).target == "n3"
         hosts["n2"].clock.set(0)
-        await until(is_accepted)
+        await until(is_accepted, ignore=is_unavailable)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from blixard.model.replicated.members import MemberRecord
 from tests.support.migration.native_tls import NativeNode, needs_abort
 from tests.support.migration.tunnels import TunnelHost
 from tests.support.unix import short_directory
+from tests.support.waiting import until
 
 pytestmark = [needs_abort, pytest.mark.slow]
 
@@ -53,12 +54,6 @@ async def start(
     tunnel = await source.host.tunnels.open(tunnel_offer, source.host.sockets)
     stack.push_async_callback(tunnel.close)
     return await attempt.start(offer, tunnel), tunnel
-
-
-async def until(predicate: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not predicate():
-            await asyncio.sleep(0.01)
 
 
 def tls_object(endpoint: str, directory: Path) -> str:

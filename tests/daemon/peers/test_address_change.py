@@ -10,8 +10,9 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, host, join, until
+from tests.daemon.cluster.test_cluster import blixard, free_address, host, join
 from tests.support.programs.daemon import DaemonProcess
+from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
 
@@ -25,7 +26,7 @@ async def cluster(daemons: Daemons, size: int) -> list[DaemonProcess]:
         async with AsyncClient(hosts[0].endpoint) as client:
             return [member.votes for member in (await client.members()).members] == [True] * size
 
-    await until(all_vote)
+    await until(all_vote, ignore=is_unavailable)
     return hosts
 
 
@@ -45,7 +46,7 @@ async def wait_for_address(hosts: list[DaemonProcess], name: str, address: str) 
                 members = {member.name: member for member in (await client.members()).members}
                 return members[name].address == address
 
-        await until(has_address)
+        await until(has_address, ignore=is_unavailable)
 
 
 async def test_each_of_two_voters_is_found_at_its_new_address(daemons: Daemons) -> None:

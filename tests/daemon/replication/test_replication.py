@@ -21,6 +21,7 @@ from blixard.model.standby import Protect, Protection
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from blixard.replication.store import ReplicaStore
 from tests.daemon.migration.test_migration import MIB, command, root
+from tests.support import waiting
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
 
@@ -29,12 +30,10 @@ pytestmark = pytest.mark.slow
 
 
 async def until(client: AsyncClient, condition: Callable[[Protection], object]) -> Vm:
-    async with asyncio.timeout(180):
-        while True:
-            vm = await client.vm("web1")
-            if vm.status.protection is not None and condition(vm.status.protection):
-                return vm
-            await asyncio.sleep(0.05)
+    return await waiting.until(
+        lambda: client.vm("web1"),
+        holds=lambda vm: vm.status.protection is not None and condition(vm.status.protection),
+    )
 
 
 async def wait_for_replication(client: AsyncClient) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from itertools import groupby
 from pathlib import Path
 
@@ -21,15 +20,10 @@ from tests.daemon.cluster.test_witness import start_witness
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
 from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import until
 from tests.system.compatibility.version import V0_10
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
-
-
-async def until(check: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(180):
-        while not await check():
-            await asyncio.sleep(0.5)
 
 
 def nodes_of(reply: GetUsageReply) -> list[str]:
@@ -42,7 +36,7 @@ async def wait_for_nodes(client: AsyncClient, *nodes: str, missing: tuple[str, .
         reply = await client.vm_usage("web")
         return (nodes_of(reply), reply.missing_nodes) == ([*nodes], missing)
 
-    await until(has_nodes)
+    await until(has_nodes, poll_seconds=0.5)
 
 
 async def create_vm(client: AsyncClient, directory: Path, node: str) -> None:
@@ -74,12 +68,12 @@ async def test_the_history_follows_a_failover_and_survives_a_kill() -> None:
             await wait_for_nodes(client, "a1")
             newest = await on_agent.list_usage()
             assert [(vm.name, vm.usage.node) for vm in newest.vms] == [("web", "a1")]
-            await until(is_replicated)
+            await until(is_replicated, poll_seconds=0.5)
 
             cluster.freeze("a1")
             await wait_for_nodes(client, missing=("a1",))
             await cluster.kill("a1")
-            await until(is_unreachable)
+            await until(is_unreachable, poll_seconds=0.5)
             await client.recover_vm("web", host_is_off=True)
             await wait_for_nodes(client, "n1", missing=("a1",))
             await cluster.start_member("a1")
@@ -100,7 +94,7 @@ async def test_a_witness_reports_its_host_and_serves_the_usage_of_vms(
         async def lists_all_hosts() -> bool:
             return [usage.node for usage in (await on_n1.list_usage()).hosts] == ["n1", "n2", "w"]
 
-        await until(lists_all_hosts)
+        await until(lists_all_hosts, poll_seconds=0.5)
         assert (await on_n1.node_usage("w")).points
 
 

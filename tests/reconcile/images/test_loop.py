@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 
 import pytest
 
@@ -16,6 +16,7 @@ from blixard.model.transfer import Priority
 from tests.reconcile.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.image_nodes import ImageNode, image_nodes
+from tests.support.waiting import until
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
 
@@ -155,13 +156,6 @@ async def drop_when_unused(node: ImageNode) -> None:
             except BlixardError as error:
                 if "is in use" not in error.message:
                     raise
-            await asyncio.sleep(0.01)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Poll, because the transfer status has no change event."""
-    async with asyncio.timeout(30):
-        while not condition():
             await asyncio.sleep(0.01)
 
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,16 +12,7 @@ from blixard.client.connect import open_wire
 from blixard.transport.endpoint import Endpoint
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.load import Load
-
-TIMEOUT_SECONDS = 300
-
-
-def wait_until(predicate: Callable[[], object]) -> None:
-    """Poll until `predicate` returns a true value."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not predicate():
-        assert time.monotonic() < deadline
-        time.sleep(0.3)
+from tests.support.waiting import wait_until
 
 
 class LabCluster:

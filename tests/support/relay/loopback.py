@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -14,17 +13,11 @@ from blixard.transport.relay.server.access import Access
 from blixard.transport.relay.server.limits import RelayLimits
 from blixard.transport.relay.server.listener import RelayServer
 from tests.support.security.certificates import certificates
+from tests.support.waiting import until
 
 TOKEN = "relay-token-for-tests"
 METRICS_TOKEN = "metrics-token-for-tests"
 WAIT_SECONDS = 60
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until the condition holds."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 class RecordingClient(RelayClient):

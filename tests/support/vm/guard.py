@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -83,11 +82,3 @@ class RecordingWatchdog:
 
     def close(self) -> None:
         self.is_open = False
-
-
-def wait_until(condition: Callable[[], object], seconds: float = 60.0) -> None:
-    """Poll the condition. Linux has no event for a stopped process that is not a child."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not become true"
-        time.sleep(0.01)

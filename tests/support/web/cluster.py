@@ -9,9 +9,9 @@ from pathlib import Path
 from blixard.client import Client
 from blixard.model.cluster import MemberState, Role
 from blixard.model.replicated.members import MemberRole
-from tests.support.clusters.lab_cluster import wait_until
 from tests.support.clusters.seed_node import free_address
 from tests.support.programs.daemon import ANY_PORT, scratch_directory
+from tests.support.waiting import wait_until
 from tests.support.web import sample_data
 from tests.support.web.nodes import NodeProcess
 

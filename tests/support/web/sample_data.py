@@ -18,7 +18,7 @@ from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Graphics, NicSpec, Power, VmSpec, WaitCondition
-from tests.support.clusters.lab_cluster import wait_until
+from tests.support.waiting import wait_until
 
 TENANT = "acme"
 STORE = "nas"

@@ -17,7 +17,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
-from tests.support.vm.guard import wait_until
+from tests.support.waiting import wait_until
 from tests.system.compatibility.version import (
     RELEASES,
     ROOT_MARK,

@@ -12,10 +12,10 @@ from blixard.client.aio import AsyncClient
 from blixard.images.blobs.layout import Layout
 from blixard.images.formats.manifest import HashKind
 from blixard.model.replicated.commands import FEATURE_LEVEL
-from tests.daemon.cluster.test_cluster import until
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import is_unavailable, until
 from tests.system.compatibility.version import COMMIT
 
 pytestmark = pytest.mark.long
@@ -48,7 +48,7 @@ async def spread(
                 return node in (await client.image(file.name)).holders
 
             await client.prefetch_image(file.name, "1", [node])
-            await until(has_replica)
+            await until(has_replica, ignore=is_unavailable)
     kinds, confirmed = set(), []
     for node in (first, *others):
         daemon = cluster.daemons[node]
@@ -85,7 +85,7 @@ async def test_node_that_is_not_upgraded_receives_and_serves_images(tmp_path: Pa
                 async def is_level_active() -> bool:
                     return (await client.members()).level == FEATURE_LEVEL
 
-                await until(is_level_active)
+                await until(is_level_active, ignore=is_unavailable)
                 assert await spread(cluster, new, "n1", "n2", "n3") == (
                     {HashKind.BLAKE3}, [False, True],
                 )  # fmt: skip

@@ -15,9 +15,10 @@ from blixard.cli.base.settings import Settings
 from blixard.client.aio import AsyncClient
 from blixard.model.vm import Power, VmSpec
 from tests.collection.plugins.conftest import small_disk
-from tests.collection.plugins.test_events import SECONDS, running_source, wait_until
+from tests.collection.plugins.test_events import SECONDS, running_source
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import until
 from tests.system.compatibility.version import V0_10
 
 pytestmark = pytest.mark.slow
@@ -39,7 +40,7 @@ async def test_event_source_polls(daemon: DaemonProcess, tmp_path: Path) -> None
         running_source(daemon, index_file=str(file)) as got,
         AsyncClient(daemon.endpoint) as client,
     ):
-        await wait_until(file.exists)
+        await until(file.exists)
         await client.upload_image(small_disk(tmp_path), "disk", "1")
         await client.create_vm(VmSpec(name="web", image="disk:1"), power=Power.RUNNING)
         events = await got.until(type="vm_state", name="web", state="running")

@@ -17,8 +17,9 @@ from blixard.model.vm import DiskSpec, Power, Vm, VmSpec, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_recovery import OldDiskState
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import TimedOut, wait_until
 from tests.system.databases.transactions import CheckFailed, Ledger, Listener, check_boot
-from tests.system.lab.moves.cluster import NAMES, LabEnvironment, TimedOut, until
+from tests.system.lab.moves.cluster import NAMES, LabEnvironment
 from tests.system.lab.moves.host import Host
 
 NAME = "databases"
@@ -141,7 +142,7 @@ class Trial:
     def _wait_for_report(self, vm: Vm, listener: Listener) -> Ledger:
         ledger = listener.ledger
         try:
-            until(
+            wait_until(
                 lambda: ledger.boot is not None or ledger.trouble, "the VM boots", TIMEOUT_SECONDS
             )
         except TimedOut as timeout:
@@ -166,7 +167,7 @@ class Trial:
             time.sleep(0.4)  # each poll involves two daemons
             return self._client.vm(NAME).status.protection.taken_at_ms > since_ms
 
-        until(is_replicated, "the VM has a replica", TIMEOUT_SECONDS)
+        wait_until(is_replicated, "the VM has a replica", TIMEOUT_SECONDS)
 
     def _set_replication(self, name: str, protect: Protect) -> None:
         self._client.update_vm(VmSpec(name=name, protect=protect), update_mask=["protect"])
@@ -222,7 +223,7 @@ class Trial:
         def is_kept() -> bool:
             return self._client.old_disks(NAME, node=node)[0].state is OldDiskState.KEPT
 
-        until(is_kept, "the old disks are set aside", TIMEOUT_SECONDS)
+        wait_until(is_kept, "the old disks are set aside", TIMEOUT_SECONDS)
         if self._env.hosts[node].find("qemu-system"):
             raise CheckFailed(f"{node} is back, and runs a guest")
         self._client.delete_old_disk(old.id)
@@ -232,7 +233,7 @@ class Trial:
         self._client.wait_vm(vm.spec.name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
         (disk,) = vm.spec.disks
         self._client.delete_volume(disk.volume)
-        until(
+        wait_until(
             lambda: all(volume.name != disk.volume for volume in self._client.volumes()),
             "the volume is gone",
         )

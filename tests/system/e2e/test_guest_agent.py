@@ -6,8 +6,7 @@ import os
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import ExecInVmReply
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
@@ -51,11 +51,7 @@ def exec_error(client: Client, *argv: str) -> BlixardError:
     return caught.value
 
 
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)  # poll, because no event reports the change
+# poll, because no event reports the change
 
 
 def blixard(
@@ -129,8 +125,8 @@ def test_pause_fails_exec_but_the_guest_command_continues(client: Client) -> Non
     finally:
         client.resume_vm(NAME)
         client.wait_vm(NAME, [WaitCondition.RUNNING])
-    until(lambda: _can_exec(client))
-    until(lambda: run(client, "test", "-e", "/root/went-on")[1].exit_code == 0)
+    wait_until(lambda: _can_exec(client))
+    wait_until(lambda: run(client, "test", "-e", "/root/went-on")[1].exit_code == 0)
 
 
 def test_killed_agent_leaves_the_outcome_unknown(client: Client) -> None:
@@ -138,9 +134,9 @@ def test_killed_agent_leaves_the_outcome_unknown(client: Client) -> None:
     error = exec_error(client, "sh", "-c", "kill -9 $(pidof qemu-ga); sleep 5")
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
     assert "may have been executed" in error.message
-    until(lambda: _can_exec(client))
+    wait_until(lambda: _can_exec(client))
     # The agent's reconnection is an event, which makes the daemon query the addresses again.
-    until(lambda: client.vm(NAME).status.addresses == ("10.0.2.15", "192.0.2.7"))
+    wait_until(lambda: client.vm(NAME).status.addresses == ("10.0.2.15", "192.0.2.7"))
 
 
 def _can_exec(client: Client) -> bool:
@@ -161,7 +157,7 @@ def test_client_disconnect_during_a_copy_keeps_the_old_file(
     with _start_copy(node, big) as process:
         _wait_for_partial_copy(client)
         process.kill()
-    until(lambda: b".blixard-" not in run(client, "ls", "-A", "/root")[0])
+    wait_until(lambda: b".blixard-" not in run(client, "ls", "-A", "/root")[0])
     assert run(client, "cat", "/root/copied")[0] == b"old"
 
 
@@ -195,7 +191,7 @@ def _start_copy(node: DaemonProcess, source: Path) -> subprocess.Popen[bytes]:
 def _wait_for_partial_copy(client: Client) -> None:
     """Wait until some of the copy is in the guest."""
     size = "cat /root/.blixard-* | wc -c"
-    until(lambda: int(run(client, "sh", "-c", size)[0] or b"0") > 100_000)
+    wait_until(lambda: int(run(client, "sh", "-c", size)[0] or b"0") > 100_000)
 
 
 STOP = """
@@ -236,7 +232,7 @@ def test_hung_agent_does_not_block_other_calls(node: DaemonProcess, client: Clie
     assert {error.code for error in failed} == {Code.UNAVAILABLE}
     client.delete_vm("e2e-agent2", force=True)
     client.reset_vm(NAME)  # recovers from the hung agent
-    until(lambda: _can_exec(client))
+    wait_until(lambda: _can_exec(client))
 
 
 BOGUS_AGENT = r"""
@@ -295,9 +291,9 @@ def test_invalid_agent_replies_affect_only_their_own_guest(
     failures_before = node.log.count("did not report its IP addresses")
     detached = "setsid sh /root/liar >/root/liar.log 2>&1 &"
     assert run(client, "sh", "-c", detached)[1].exit_code == 0
-    until(lambda: _is_agent_replaced(client))
+    wait_until(lambda: _is_agent_replaced(client))
     # Addresses of interfaces that the VM does not have are ignored. Unreadable replies are logged.
-    until(
+    wait_until(
         lambda: (
             "ip-address" in reply
             or node.log.count("did not report its IP addresses") > failures_before
@@ -307,7 +303,7 @@ def test_invalid_agent_replies_affect_only_their_own_guest(
     assert status.state is VmState.RUNNING
     assert set(status.addresses) <= {"10.0.2.15", "192.0.2.7"}
     client.reset_vm(NAME)
-    until(lambda: _can_exec(client))
+    wait_until(lambda: _can_exec(client))
 
 
 def _is_agent_replaced(client: Client) -> bool:

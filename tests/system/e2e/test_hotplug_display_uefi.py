@@ -9,11 +9,9 @@ import re
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -23,14 +21,13 @@ from blixard.model.vm import Firmware, Graphics, Power, Vm, VmSpec, VmState, Wai
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.programs.stale_domains import virsh
 from tests.support.vm.rfb import Viewer
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 NAME = "e2e-machine1"
 SECONDS = 150.0
 SLACK_KIB = 16 * 1024  # tolerance for memory that the guest allocates or frees meanwhile
-
-T = TypeVar("T")
 
 
 @pytest.fixture(scope="module")
@@ -56,15 +53,6 @@ def vm(client: Client) -> Vm:
     vm = client.create_vm(spec, power=Power.RUNNING)
     client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text=":/# ", timeout_seconds=SECONDS)
     return vm
-
-
-def until(probe: Callable[[], T], condition: Callable[[T], bool]) -> T:
-    """Poll until the probe's result satisfies the condition, and return that result."""
-    deadline = time.monotonic() + SECONDS
-    while not condition(observed := probe()):
-        assert time.monotonic() < deadline, observed
-        time.sleep(0.2)
-    return observed
 
 
 async def run_on_console(node: DaemonProcess, command: str, wanted: str) -> str:
@@ -98,7 +86,7 @@ async def test_guest_has_the_clusters_machine_type_and_cpu_model(
     platform = await asyncio.to_thread(lambda: client.platform().current)
     assert platform is not None
     observed = await asyncio.to_thread(
-        until, lambda: client.vm(NAME), lambda vm: vm.status.machine != ""
+        wait_until, lambda: client.vm(NAME), holds=lambda vm: vm.status.machine != ""
     )
     assert (observed.platform, observed.status.machine) == (platform.number, platform.machine)
     (cpu,) = platform.cpus
@@ -114,7 +102,7 @@ async def test_guest_has_the_clusters_machine_type_and_cpu_model(
 
 async def test_cpus_and_memory_are_hotplugged(node: DaemonProcess, client: Client, vm: Vm) -> None:
     before = await asyncio.to_thread(
-        until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 256
+        wait_until, lambda: client.vm(NAME), holds=lambda vm: vm.status.memory_mib == 256
     )
     assert (before.status.vcpus, before.status.message) == (1, "")
     # Ballooned memory counts as used, because the guest can reclaim it before it kills programs.
@@ -123,9 +111,9 @@ async def test_cpus_and_memory_are_hotplugged(node: DaemonProcess, client: Clien
     changed = client.update_vm(VmSpec(name=NAME, vcpus=3, memory_mib=384))
     assert not changed.status.reboot_required
     after = await asyncio.to_thread(
-        until,
+        wait_until,
         lambda: client.vm(NAME),
-        lambda vm: (vm.status.vcpus, vm.status.memory_mib) == (3, 384),
+        holds=lambda vm: (vm.status.vcpus, vm.status.memory_mib) == (3, 384),
     )
     assert (after.status.state, after.status.message) == (VmState.RUNNING, "")
     assert re.search(r"current +live +3", virsh("vcpucount", vm.uuid))
@@ -135,7 +123,9 @@ async def test_cpus_and_memory_are_hotplugged(node: DaemonProcess, client: Clien
     online = "for c in 1 2; do echo 1 > /sys/devices/system/cpu/cpu$c/online; done"
     assert await run_on_console(node, f"{online}; echo has $(nproc)", r"has ([0-9]+)\r") == "3"
     client.update_vm(VmSpec(name=NAME, memory_mib=288))
-    await asyncio.to_thread(until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 288)
+    await asyncio.to_thread(
+        wait_until, lambda: client.vm(NAME), holds=lambda vm: vm.status.memory_mib == 288
+    )
     small = int(await run_on_console(node, command, free))
     assert abs(large - small - 96 * 1024) < SLACK_KIB
     assert client.update_vm(VmSpec(name=NAME, vcpus=2)).status.reboot_required
@@ -147,13 +137,13 @@ async def test_balloon_does_not_take_memory_that_the_guest_needs(
 ) -> None:
     client.update_vm(VmSpec(name=NAME, memory_mib=40))
     observed = await asyncio.to_thread(
-        until, lambda: client.vm(NAME), lambda vm: 40 < vm.status.memory_mib < 128
+        wait_until, lambda: client.vm(NAME), holds=lambda vm: 40 < vm.status.memory_mib < 128
     )
     assert "instead of 40 MiB: the balloon driver" in observed.status.message
     assert await run_on_console(node, "echo alive $((6*7))", r"alive ([0-9]+)\r") == "42"
     client.update_vm(VmSpec(name=NAME, memory_mib=256))
     observed = await asyncio.to_thread(
-        until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 256
+        wait_until, lambda: client.vm(NAME), holds=lambda vm: vm.status.memory_mib == 256
     )
     assert observed.status.message == ""
 

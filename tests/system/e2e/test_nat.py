@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
@@ -17,6 +16,7 @@ from blixard.client import Client
 from blixard.model.forward import Forward
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
+from tests.support.waiting import wait_until
 from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(2400)]
@@ -76,11 +76,7 @@ def daemon() -> Iterator[NamespacedDaemon]:
         yield daemon
 
 
-def until(condition: Callable[[], bool], failure_message: str) -> None:
-    deadline = time.monotonic() + SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, failure_message
-        time.sleep(1)  # poll, because no event reports that a guest is listening
+# poll, because no event reports that a guest is listening
 
 
 def is_served(host: LibvirtHost) -> bool:
@@ -98,13 +94,20 @@ def check_names_and_port(client: Client, host: LibvirtHost, name: str) -> None:
     client.wait_vm(name, [W.RUNNING, W.CONSOLE], console_text="SERVING", timeout_seconds=SECONDS)
     client.wait_vm("db", [W.RUNNING, W.AGENT], timeout_seconds=SECONDS)
     address = client.vm(name).spec.nics[0].address
-    until(lambda: is_served(host), "the forwarded port does not reach the guest")
+    wait_until(
+        lambda: is_served(host),
+        "the forwarded port does not reach the guest",
+        SECONDS,
+        poll_seconds=1,
+    )
     for hostname in (name, f"{name}.blixard.internal"):
-        until(
+        wait_until(
             lambda hostname=hostname: (
                 f"Address: {address}\n" in in_guest(client, "nslookup", "-type=a", hostname)
             ),
             f"{hostname} is not found",
+            SECONDS,
+            poll_seconds=1,
         )
 
 
@@ -148,13 +151,15 @@ def test_names_and_port_forwards_survive_restarts(
         for args in (("destroy", "web"), ("destroy", "db"), ("net-destroy", "blixard-nat")):
             host.inside("virsh", *args)
         daemon.boot()
-        until(lambda: is_served(host), "the port was not restored")
+        wait_until(lambda: is_served(host), "the port was not restored", SECONDS, poll_seconds=1)
         check_names_and_port(client, host, "shop")
 
         client.delete_vm("shop", force=True)
         client.wait_vm("shop", [W.ABSENT], timeout_seconds=SECONDS)
         assert not is_served(host)
-        until(
+        wait_until(
             lambda: "NXDOMAIN" in in_guest(client, "nslookup", "-type=a", "shop.blixard.internal"),
             "the name still resolves",
+            SECONDS,
+            poll_seconds=1,
         )

@@ -6,7 +6,8 @@ import ipaddress
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from blixard.client import Client
 from blixard.model.vm import NicSpec, Power, Vm, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains, virsh
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -103,15 +105,6 @@ def wait_for_console(client: Client, name: str, text: str) -> None:
     client.wait_vm(name, [WaitCondition.CONSOLE], console_text=text, timeout_seconds=SECONDS)
 
 
-def wait_until(client: Client, name: str, wanted: Callable[[Vm], bool]) -> Vm:
-    """Poll the VM, because the API has no wait condition for a specific address."""
-    deadline = time.monotonic() + SECONDS
-    while not wanted(vm := client.vm(name)):
-        assert time.monotonic() < deadline, vm.status
-        time.sleep(0.2)
-    return vm
-
-
 def leased(vm: Vm) -> list[str]:
     subnet = ipaddress.ip_network(SUBNET)
     return [text for text in vm.status.addresses if ipaddress.ip_address(text) in subnet]
@@ -137,26 +130,34 @@ def test_guests_get_leases_communicate_on_a_bridge_and_change_networks(client: C
     create(client, "e2e-net2", (lan,), SECOND_DATA)
     client.wait_vm("e2e-net1", [WaitCondition.ADDRESS], timeout_seconds=SECONDS)
     # The first address may be on the bridge, where the host sees the traffic between the guests.
-    assert leased(wait_until(client, "e2e-net1", lambda vm: bool(leased(vm)))) == [STATIC]
+    assert leased(
+        wait_until(partial(client.vm, "e2e-net1"), holds=lambda vm: bool(leased(vm)))
+    ) == [STATIC]
     assert "no" in virsh("net-info", NAT).split("Persistent:")[1].split()[0]
 
     wait_for_console(client, "e2e-net1", "FIRST-UP")
     wait_for_console(client, "e2e-net2", "PING-OK")
     for address in (STATIC, FIRST, SECOND):  # the host reaches the guests too
         check_reachable(address)
-    wait_until(client, "e2e-net1", lambda vm: vm.status.addresses == (STATIC, FIRST))
-    second = wait_until(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
+    wait_until(
+        partial(client.vm, "e2e-net1"), holds=lambda vm: vm.status.addresses == (STATIC, FIRST)
+    )
+    second = wait_until(
+        partial(client.vm, "e2e-net2"), holds=lambda vm: vm.status.addresses == (SECOND,)
+    )
 
     (lan,) = second.spec.nics
     both = VmSpec(name="e2e-net2", nics=(lan, NicSpec(network="nat")))
     assert not client.update_vm(both, update_mask=("nics",)).status.reboot_required
     wait_for_console(client, "e2e-net2", "PLUGGED")
-    plugged = wait_until(client, "e2e-net2", lambda vm: bool(leased(vm)))
+    plugged = wait_until(partial(client.vm, "e2e-net2"), holds=lambda vm: bool(leased(vm)))
     assert plugged.status.addresses == (SECOND, *leased(plugged))  # in interface order
 
     client.update_vm(VmSpec(name="e2e-net2", nics=(lan,)), update_mask=("nics",))
     wait_for_console(client, "e2e-net2", "UNPLUGGED")
-    after = wait_until(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
+    after = wait_until(
+        partial(client.vm, "e2e-net2"), holds=lambda vm: vm.status.addresses == (SECOND,)
+    )
     assert after.status.message == ""
     assert after.status.since_ms == second.status.since_ms, "the guest must not restart"
 
@@ -164,5 +165,5 @@ def test_guests_get_leases_communicate_on_a_bridge_and_change_networks(client: C
         name="e2e-net1", nics=(NicSpec(network="nat", address=CHANGED), NicSpec(network="lan"))
     )
     assert not client.update_vm(other, update_mask=("nics",)).status.reboot_required
-    wait_until(client, "e2e-net1", lambda vm: leased(vm) == [CHANGED])
+    wait_until(partial(client.vm, "e2e-net1"), holds=lambda vm: leased(vm) == [CHANGED])
     check_reachable(CHANGED)

@@ -13,8 +13,9 @@ import pytest
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.hypervisor.host.test_permit_files import HOOK
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector
+from tests.support.waiting import wait_until
 from tests.system.e2e.test_drift import Guest
-from tests.system.faults.environment import Environment, Unable, daemon_environment, until
+from tests.system.faults.environment import Environment, Unable, daemon_environment
 from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
@@ -83,7 +84,7 @@ def test_guests_keep_running_and_start_only_with_a_permit(
     host.add_hook(HOOK)
     restart_libvirtd(host)
     assert guests_survived(), "with the daemon running"
-    until(lambda: env.client.vm("on").status.state is VmState.RUNNING, lambda: env.daemon.log)
+    wait_until(lambda: env.client.vm("on").status.state is VmState.RUNNING, lambda: env.daemon.log)
 
     env.daemon.stop()
     restart_libvirtd(host)
@@ -101,7 +102,7 @@ def test_guests_keep_running_and_start_only_with_a_permit(
     assert virsh(env, "start", "theirs") == ""
 
     env.daemon.start()
-    until(lambda: len(list(permits.iterdir())) == 2, lambda: env.daemon.log)
+    wait_until(lambda: len(list(permits.iterdir())) == 2, lambda: env.daemon.log)
     assert virsh(env, "start", "off") == ""
     env.client.wait_vm("off", [WaitCondition.RUNNING], timeout_seconds=60)
     env.client.stop_vm("off", force=True)
@@ -139,6 +140,6 @@ def test_running_guests_are_started_after_a_host_reboot(
 
     env.daemon.prelude = NEW_BOOT_ID
     env.daemon.start()
-    until(lambda: "running" in env.virsh("domstate", "on"), lambda: env.daemon.log)
+    wait_until(lambda: "running" in env.virsh("domstate", "on"), lambda: env.daemon.log)
     env.client.wait_vm("on", [WaitCondition.RUNNING], timeout_seconds=60)
     assert env.client.vm("off").status.state is VmState.STOPPED

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmSpec, VmState, WaitCondition
-from tests.system.faults.environment import MIB, Environment, daemon_environment, require, until
+from tests.support.waiting import wait_until
+from tests.system.faults.environment import MIB, Environment, daemon_environment, require
 
 PAGE = 4096
 IMAGE_BYTES = 64 * PAGE
@@ -62,7 +63,7 @@ def full_disk_create() -> str:
             name = f"web{pages}"
             with env.expect_unchanged(), filled(root, pages * PAGE):
                 env.client.create_vm(VmSpec(name=name, image="disk:1"))
-                until(lambda n=name: _is_settled(env, n), lambda n=name: str(env.client.vm(n)))
+                wait_until(lambda n=name: _is_settled(env, n), lambda n=name: str(env.client.vm(n)))
                 status = env.client.vm(name).status
                 if status.state is VmState.FAILED:
                     require("No space left" in status.message, status.message)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -23,6 +22,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.daemons import Cluster
 from tests.support.network.transport_partitions import TransportPartitions
 from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import until
 from tests.system.faults.environment import TIMEOUT_SECONDS, require
 from tests.system.faults.instrumentation import Counters
 
@@ -77,7 +77,11 @@ class DualCluster:
             states = [link.state for link in links if (link.node, link.transport) == (to, kind)]
             return states == [CircuitState.CLOSED]
 
-        await until(is_circuit_closed, f"{ENTRY_NODES[kind]} cannot reach {to} over {kind}")
+        await until(
+            is_circuit_closed,
+            f"{ENTRY_NODES[kind]} cannot reach {to} over {kind}",
+            ignore=is_unanswered,
+        )
 
     async def recover(self) -> None:
         """Start all nodes, heal the network, and wait until the preferred transports are in use."""
@@ -171,15 +175,7 @@ def close() -> None:
         _running.pop().close()
 
 
-async def until(condition: Callable[[], Awaitable[bool]], failure_message: str) -> None:
-    """Poll until a condition holds. Raises CheckFailed on timeout."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS / 2
-    while True:
-        try:
-            if await condition():
-                return
-        except BlixardError as error:
-            if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-                raise
-        require(time.monotonic() < deadline, failure_message)
-        await asyncio.sleep(0.05)
+def is_unanswered(error: Exception) -> bool:
+    """Return whether a call failed because a node did not answer."""
+    codes = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
+    return isinstance(error, BlixardError) and error.code in codes

@@ -7,7 +7,6 @@ import json
 import os
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
+from tests.support.waiting import wait_until
 
 TIMEOUT_SECONDS = 180.0
 MIB = 2**20
@@ -162,8 +162,10 @@ class Environment:
         require(self.daemon.process().poll() is None, f"the daemon exited:\n{self.daemon.log}")
         require(self.daemon.pid == pid, "the daemon has restarted")
         require(self.client.health().healthy, "the daemon reports that it is unhealthy")
-        until(lambda: self.inventory() == before, lambda: f"{before} became {self.inventory()}")
-        until(
+        wait_until(
+            lambda: self.inventory() == before, lambda: f"{before} became {self.inventory()}"
+        )
+        wait_until(
             lambda: self.descriptors() <= descriptors + SPARE_DESCRIPTORS,
             lambda: f"{descriptors} open descriptors became {self.descriptors()}",
         )
@@ -231,14 +233,6 @@ def mounted(root: Path, mounts: Mapping[str, str]) -> Iterator[None]:
     finally:
         for path in reversed(result):
             subprocess.run(["umount", path], check=True)
-
-
-def until(condition: Callable[[], bool], failure_message: Callable[[], str]) -> None:
-    """Poll until a condition holds. Raises CheckFailed on timeout."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        require(time.monotonic() < deadline, failure_message())
-        time.sleep(0.05)
 
 
 def is_libvirt_available() -> bool:

@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector, writing_boot_sector
+from tests.support.waiting import wait_until
 from tests.system.faults.environment import (
     LIBVIRT_URI,
     Environment,
@@ -18,7 +19,6 @@ from tests.system.faults.environment import (
     daemon_environment,
     is_libvirt_available,
     require,
-    until,
 )
 from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
 
@@ -107,7 +107,7 @@ def virsh_undefine() -> str:
     with running() as (env, vm):
         for state in (VmState.RUNNING, VmState.STOPPED):
             env.virsh("undefine", vm.uuid)
-            until(
+            wait_until(
                 lambda: vm.uuid in env.virsh("list", "--all", "--persistent", "--uuid"),
                 lambda: "the domain was not defined again",
             )
@@ -130,11 +130,11 @@ def virsh_edit() -> str:
         env.client.update_vm(VmSpec(name=vm.spec.name, description="triggers a reconciliation"))
         require(has_memory(65536), "the edit was reverted without a change to the VM's hardware")
         env.client.update_vm(VmSpec(name=vm.spec.name, memory_mib=48))
-        until(lambda: has_memory(49152), lambda: "the change did not reach the definition")
+        wait_until(lambda: has_memory(49152), lambda: "the change did not reach the definition")
         # An older revision looks like a change that never reached libvirt.
         older = env.virsh("dumpxml", "--inactive", vm.uuid).replace('revision="2"', 'revision="1"')
         _define(env, older.replace(">49152<", ">65536<"))
-        until(lambda: has_memory(49152), lambda: "the definition was not repaired")
+        wait_until(lambda: has_memory(49152), lambda: "the definition was not repaired")
         _until_state(env, vm, VmState.RUNNING)
     return "an edit stays until the next change through Blixard; an older revision is repaired"
 
@@ -187,7 +187,7 @@ def libvirtd_stopped() -> str:
         require(env.client.health().healthy, "the daemon is not healthy")
         require(len(env.client.list_vms()) == 1, "reads fail")
         env.client.stop_vm(vm.spec.name, force=True)
-        until(
+        wait_until(
             lambda: "libvirt" in env.client.vm(vm.spec.name).status.message,
             lambda: f"no message about libvirt: {env.client.vm(vm.spec.name)}",
         )
@@ -208,7 +208,7 @@ def libvirtd_hung() -> str:
             with ThreadPoolExecutor(4) as threads:
                 calls = [threads.submit(env.client.list_vms) for _ in range(20)]
                 require(all(len(call.result(30)) == 1 for call in calls), "reads fail")
-            until(
+            wait_until(
                 lambda: "libvirt" in env.client.vm(vm.spec.name).status.message,
                 lambda: f"no message about libvirt: {env.client.vm(vm.spec.name)}",
             )
@@ -233,7 +233,7 @@ def _until_state(env: Environment, vm: Vm, *states: VmState) -> VmStatus:
     def status() -> VmStatus:
         return env.client.vm(vm.spec.name).status
 
-    until(lambda: status().state in states, lambda: f"not {states}: {status()}")
+    wait_until(lambda: status().state in states, lambda: f"not {states}: {status()}")
     return status()
 
 

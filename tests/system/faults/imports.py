@@ -12,7 +12,8 @@ import msgspec
 
 from blixard.model import requests as r
 from blixard.model.errors import Code
-from tests.system.faults.environment import MIB, Environment, daemon_environment, require, until
+from tests.support.waiting import wait_until
+from tests.system.faults.environment import MIB, Environment, daemon_environment, require
 from tests.system.faults.shared_environment import shared_daemon
 
 UPLOAD = "/v1/VmImageService/UploadVmImage?request="
@@ -60,9 +61,9 @@ def hung_up_upload() -> str:
                 data = bytes(3 * MIB)
                 chunk = f"{len(data):x}\r\n".encode() * ("chunked" in framing)
                 connection.sendall(head.encode() + chunk + data)
-                until(lambda: any(partial.iterdir()), lambda: "the upload never began")
+                wait_until(lambda: any(partial.iterdir()), lambda: "the upload never began")
                 connection.close()
-                until(lambda: not any(partial.iterdir()), lambda: "the partial file stays")
+                wait_until(lambda: not any(partial.iterdir()), lambda: "the partial file stays")
         require(bool(env.image().sha256), "the next upload fails")
     return "the partial file was removed, and the next upload succeeded"
 

@@ -11,7 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.programs.daemon import scratch_directory
-from tests.system.faults.environment import Unable, require, until
+from tests.support.waiting import wait_until
+from tests.system.faults.environment import Unable, require
 
 _SCRIPT = Path(__file__).with_name("libvirt-host")
 _NAMESPACES = ("--mount", "--pid", "--net", "--ipc", "--uts")
@@ -43,7 +44,7 @@ class LibvirtHost:
     def start(self) -> None:
         """Start libvirtd and wait until it responds."""
         self.inside("libvirtd", "--daemon")
-        until(self._is_responding, lambda: "libvirtd does not respond")
+        wait_until(self._is_responding, lambda: "libvirtd does not respond")
 
     def add_hook(self, program: Path) -> None:
         """Install a QEMU hook, and make the running libvirtd load it."""
@@ -65,7 +66,7 @@ class LibvirtHost:
         pid = self._pid()
         self.signal(signal.SIGTERM)
         alive = ("kill", "-0", str(pid))
-        until(lambda: self._run(*alive).returncode != 0, lambda: "libvirtd did not exit")
+        wait_until(lambda: self._run(*alive).returncode != 0, lambda: "libvirtd did not exit")
 
     def close(self) -> None:
         """Kill all processes in the namespaces."""

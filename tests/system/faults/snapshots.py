@@ -6,6 +6,7 @@ import signal
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import SnapshotState, Vm, VmState
+from tests.support.waiting import wait_until
 from tests.system.faults.disks import filled
 from tests.system.faults.environment import (
     LIBVIRT_URI,
@@ -14,7 +15,6 @@ from tests.system.faults.environment import (
     daemon_environment,
     is_libvirt_available,
     require,
-    until,
 )
 from tests.system.faults.guests import DISK, running
 
@@ -80,7 +80,9 @@ def daemon_killed_in_revert() -> str:
 
 def _until(env: Environment, vm: Vm, condition: object) -> None:
     assert callable(condition)
-    until(lambda: condition(env.client.vm(vm.spec.name)), lambda: str(env.client.vm(vm.spec.name)))
+    wait_until(
+        lambda: condition(env.client.vm(vm.spec.name)), lambda: str(env.client.vm(vm.spec.name))
+    )
 
 
 FAULTS = (full_disk_snapshot, snapshot_removed, daemon_killed_in_revert)

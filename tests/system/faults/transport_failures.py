@@ -19,6 +19,7 @@ from tests.support.network.response_dropping_proxy import response_dropping_prox
 from tests.support.network.transport_partitions import TransportPartitions
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.tasks import start_task
+from tests.support.waiting import until
 from tests.system.faults.dual_transport import (
     GRPC,
     IROH,
@@ -29,7 +30,7 @@ from tests.system.faults.dual_transport import (
     Counters,
     DualCluster,
     dual,
-    until,
+    is_unanswered,
 )
 from tests.system.faults.environment import CheckFailed, require
 
@@ -221,12 +222,20 @@ async def _snapshot_cut(root: Path) -> str:
     async with AsyncExitStack() as stack:
         joining = start_task(stack.enter_async_context(cluster))
         for step in (1, 2):
-            await until(lambda: counters.reached("snapshot", step), "no snapshot arrived")  # noqa: B023
+            await until(
+                lambda: counters.reached("snapshot", step),  # noqa: B023
+                "no snapshot arrived",
+                ignore=is_unanswered,
+            )
             for kind in (GRPC, IROH):
                 cluster.network.block(TARGET, kind)
             # Otherwise the step could finish before the node notices, and nothing would be
             # interrupted.
-            await until(counters.has_no_sender, "the node did not notice the interruption")
+            await until(
+                counters.has_no_sender,
+                "the node did not notice the interruption",
+                ignore=is_unanswered,
+            )
             for kind in (GRPC, IROH):
                 cluster.network.unblock(TARGET, kind)
             counters.release(step)

@@ -8,6 +8,7 @@ import time
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.volume import Volume, VolumeState
+from tests.support.waiting import wait_until
 from tests.system.faults.disks import PAGE, filled
 from tests.system.faults.environment import (
     LIBVIRT_URI,
@@ -17,7 +18,6 @@ from tests.system.faults.environment import (
     daemon_environment,
     is_libvirt_available,
     require,
-    until,
 )
 from tests.system.faults.guests import DISK
 
@@ -48,7 +48,7 @@ def full_disk_volume() -> str:
                     else:
                         created += 1
                 # With free space, the volume is created automatically.
-                until(lambda: _is_ready(env, 8), lambda: str(env.client.volume(NAME)))
+                wait_until(lambda: _is_ready(env, 8), lambda: str(env.client.volume(NAME)))
                 _delete(env)
         require(
             bool(message) and created > 0,
@@ -74,17 +74,17 @@ def volume_killed() -> str:
             _kill_during(env, wait, lambda: env.client.create_volume(NAME, 8))
             if not _exists(env):
                 continue  # killed before it was recorded
-            until(lambda: _is_ready(env, 8), lambda: str(env.client.volume(NAME)))
+            wait_until(lambda: _is_ready(env, 8), lambda: str(env.client.volume(NAME)))
             _kill_during(env, wait, lambda: env.client.resize_volume(NAME, 16))
             size = env.client.volume(NAME).size_mib
-            until(lambda s=size: _is_ready(env, s), lambda: str(env.client.volume(NAME)))
+            wait_until(lambda s=size: _is_ready(env, s), lambda: str(env.client.volume(NAME)))
             files = [path.name for path in root.iterdir()]
             require(files == [f"{env.client.volume(NAME).uuid}.qcow2"], f"files: {files}")
             _kill_during(env, wait, lambda: env.client.delete_volume(NAME))
             # Use a single call, because the volume may disappear at any moment.
             if any(volume.state is not VolumeState.DELETING for volume in env.client.volumes()):
                 env.client.delete_volume(NAME)
-            until(lambda: not _exists(env), lambda: "the volume is still there")
+            wait_until(lambda: not _exists(env), lambda: "the volume is still there")
             require(not [*root.iterdir()], f"files are left: {[*root.iterdir()]}")
     return "after each restart the volume matches its record, and no files remain"
 
@@ -103,7 +103,7 @@ def volume_lost() -> str:
         content = file.read_bytes()
         for damage in (b"", b"\0" * len(content)):
             env.client.stop_vm(vm.spec.name, force=True)
-            until(
+            wait_until(
                 lambda: _state(env, vm.spec.name) is VmState.STOPPED, lambda: "the VM did not stop"
             )
             file.unlink()
@@ -139,7 +139,7 @@ def _is_ready(env: Environment, size_mib: int) -> bool:
 
 def _delete(env: Environment) -> None:
     env.client.delete_volume(NAME)
-    until(lambda: not _exists(env), lambda: "the volume is still there")
+    wait_until(lambda: not _exists(env), lambda: "the volume is still there")
 
 
 def _exists(env: Environment) -> bool:
@@ -170,7 +170,7 @@ def _state(env: Environment, name: str) -> VmState:
 
 def _start(env: Environment, name: str, wanted: VmState) -> str:
     env.client.start_vm(name)
-    until(lambda: _state(env, name) is wanted, lambda: str(env.client.vm(name).status))
+    wait_until(lambda: _state(env, name) is wanted, lambda: str(env.client.vm(name).status))
     return env.client.vm(name).status.message
 
 

@@ -14,7 +14,8 @@ import pytest
 
 from blixard.security import enrolment
 from tests.support.clusters.lab import Lab
-from tests.support.clusters.lab_cluster import LabCluster, attempt_to_join, wait_until
+from tests.support.clusters.lab_cluster import LabCluster, attempt_to_join
+from tests.support.waiting import wait_until
 
 # Building the base image takes minutes, once. After that, each test takes about a minute.
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]

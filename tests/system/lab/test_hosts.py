@@ -8,7 +8,7 @@ import signal
 import subprocess
 import time
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ import pytest
 from tests.hypervisor.hosts import boot_sector
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.host import Host
 
 # Building the base image takes minutes, once. After that, this file takes about a minute.
@@ -49,13 +50,6 @@ def read(path: Path) -> str:
         return path.read_text(errors="replace")
     except OSError:  # the process has ended
         return ""
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 300
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")

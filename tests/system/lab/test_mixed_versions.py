@@ -9,8 +9,9 @@ import pytest
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import wait_until
 from tests.system.lab.drains.guests import GuestMonitor
-from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, lab_environment, until
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, lab_environment
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.invariants import placement_problems
 from tests.system.lab.moves.old_version import OLD_COMMIT, install_old_version
@@ -38,7 +39,7 @@ def test_a_guest_migrates_live_in_both_directions(tmp_path: Path) -> None:
         with GuestMonitor(cluster, [spec.name]) as watch:
             for target in (NEW_NODE, OLD_NODE):
                 cluster.migrate(client.vm(spec.name), target)
-                until(
+                wait_until(
                     lambda: not any(placement_problems(cluster, spec.name)),
                     f"one guest, on {target}",
                 )

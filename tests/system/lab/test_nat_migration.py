@@ -11,8 +11,9 @@ from blixard.model.forward import Forward
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
 from tests.system.e2e.test_nat import FETCH, WEB
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -66,13 +67,15 @@ def test_port_and_name_follow_their_guest(env: LabEnvironment) -> None:
     client.wait_vm("web", [W.AGENT, W.CONSOLE], console_text="SERVING", timeout_seconds=SECONDS)
     client.wait_vm("db", [W.AGENT], timeout_seconds=SECONDS)
     boot = in_guest(env, "web", "cat", "/proc/sys/kernel/random/boot_id")
-    until(lambda: serving_hosts(env) == [HOSTS[0]], "the port leads to the guest")
-    until(lambda: db_reaches_web(env), "db reaches web by its name")
+    wait_until(lambda: serving_hosts(env) == [HOSTS[0]], "the port leads to the guest")
+    wait_until(lambda: db_reaches_web(env), "db reaches web by its name")
 
     for node in reversed(HOSTS):
         migrate(env, "web", node)
-        until(lambda node=node: serving_hosts(env) == [node], f"the port is open only on {node}")
-        until(lambda: db_cannot_resolve_web(env), "the name has left db's host")
+        wait_until(
+            lambda node=node: serving_hosts(env) == [node], f"the port is open only on {node}"
+        )
+        wait_until(lambda: db_cannot_resolve_web(env), "the name has left db's host")
         migrate(env, "db", node)
-        until(lambda: db_reaches_web(env), f"db reaches web by its name on {node}")
+        wait_until(lambda: db_reaches_web(env), f"db reaches web by its name on {node}")
     assert in_guest(env, "web", "cat", "/proc/sys/kernel/random/boot_id") == boot != ""

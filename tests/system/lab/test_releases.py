@@ -13,8 +13,9 @@ from blixard.model.operation import OperationState
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DiskSpec, Firmware, Graphics, NicSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
+from tests.support.waiting import wait_until
 from tests.system.lab.drains.guests import GuestMonitor
-from tests.system.lab.moves.cluster import IMAGE, LabEnvironment, lab_environment, until
+from tests.system.lab.moves.cluster import IMAGE, LabEnvironment, lab_environment
 from tests.system.lab.moves.guest import Logs
 from tests.system.lab.moves.invariants import placement_problems
 
@@ -52,7 +53,7 @@ def running(env: LabEnvironment, node: str, spec: VmSpec) -> Iterator[str]:
 def migrate_via(env: LabEnvironment, name: str, *nodes: str) -> None:
     for node in nodes:
         env.migrate(env.client().vm(name), node)
-        until(lambda: not any(placement_problems(env, name)), f"{name} runs only on {node}")
+        wait_until(lambda: not any(placement_problems(env, name)), f"{name} runs only on {node}")
 
 
 def reboot(env: LabEnvironment, name: str) -> None:
@@ -60,7 +61,7 @@ def reboot(env: LabEnvironment, name: str) -> None:
     env.client().wait_vm(name, [WaitCondition.RUNNING])
     with Logs(env.hosts.values(), env.client().vm(name).uuid) as logs:
         before = logs.count()
-        until(lambda: logs.count() > before, f"{name} counts again")
+        wait_until(lambda: logs.count() > before, f"{name} counts again")
 
 
 def test_new_guest_migrates_in_both_directions(
@@ -96,7 +97,7 @@ def test_hotplugged_devices_survive_migrations(
             wanted = len(nics), len(("root", "seed", "volume"))
             return found == wanted and env.client().vm(name).status.vcpus == 2
 
-        until(lambda: has_all(source), "the guest has its new CPU, interface and disk")
+        wait_until(lambda: has_all(source), "the guest has its new CPU, interface and disk")
         for node in (other, source):
             migrate_via(env, name, node)
             assert has_all(node)
@@ -130,4 +131,4 @@ def test_guest_with_the_host_cpu_migrates_only_offline(
 
         ended = client.wait_operation(client.migrate_vm(name, other, offline=True).id)
         assert ended.state is OperationState.COMPLETED, ended.message
-        until(lambda: not any(placement_problems(env, name)), f"{name} runs only on {other}")
+        wait_until(lambda: not any(placement_problems(env, name)), f"{name} runs only on {other}")

@@ -18,7 +18,8 @@ from blixard.model.standby import Protect
 from blixard.model.vm import NicSpec, Power, VmSpec, VmState, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 from tests.system.lab.test_vxlan import SECONDS, pings, shell, succeeds, wait_for_boot
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
@@ -57,7 +58,7 @@ def listen(env: LabEnvironment) -> None:
     wait_for_boot(env, "db")
     for port in (OPEN, CLOSED):
         shell(env, "db", f"(while echo hello | nc -l -p {port}; do :; done) >/dev/null 2>&1 &")
-    until(lambda: succeeds(env, "db", f"netstat -ltn | grep :{CLOSED}"), "db listens")
+    wait_until(lambda: succeeds(env, "db", f"netstat -ltn | grep :{CLOSED}"), "db listens")
 
 
 def connects(env: LabEnvironment, port: int) -> bool:
@@ -65,7 +66,7 @@ def connects(env: LabEnvironment, port: int) -> bool:
 
 
 def check_filtered(env: LabEnvironment) -> None:
-    until(lambda: connects(env, OPEN), "web reaches the open port")
+    wait_until(lambda: connects(env, OPEN), "web reaches the open port")
     assert not connects(env, CLOSED)
     assert succeeds(env, "web", "pidof ping")
     assert "bytes from" not in shell(env, "web", "cat /tmp/pings")
@@ -75,7 +76,7 @@ def test_a_guest_starts_only_once_its_host_can_filter(env: LabEnvironment) -> No
     client, host = env.client(), env.hosts["node1"]
     host.run("mv", NFT, f"{NFT}.hidden")
     client.start_vm("db")
-    until(lambda: "install nftables" in client.vm("db").status.message, "the start has failed")
+    wait_until(lambda: "install nftables" in client.vm("db").status.message, "the start has failed")
     assert client.vm("db").status.state is not VmState.RUNNING
     assert "db" not in host.run("virsh", "list", "--name").split()
     host.run("mv", f"{NFT}.hidden", NFT)
@@ -90,18 +91,20 @@ def test_a_connection_and_the_filter_survive_a_live_migration(env: LabEnvironmen
         return [int(line) for line in shell(env, "db", "cat /tmp/received").split("\n")[:-1]]
 
     shell(env, "db", RECEIVE)
-    until(lambda: succeeds(env, "db", "netstat -ltn | grep :9000"), "db listens")
+    wait_until(lambda: succeeds(env, "db", "netstat -ltn | grep :9000"), "db listens")
     shell(env, "web", SEND)
-    until(received, "the connection carries data")
+    wait_until(received, "the connection carries data")
     env.migrate(env.client().vm("db"), "node2")
     env.client().wait_vm("db", [WaitCondition.AGENT], timeout_seconds=SECONDS)
     count = len(received())
-    until(lambda: len(received()) > count + 5, "data flows after the migration")
+    wait_until(lambda: len(received()) > count + 5, "data flows after the migration")
     numbers = received()  # neither side would connect again
     assert numbers == list(range(1, len(numbers) + 1))
     check_filtered(env)
     source = env.hosts["node1"]
-    until(lambda: "blixard_groups" not in source.run("nft", "list", "tables"), "node1 is clean")
+    wait_until(
+        lambda: "blixard_groups" not in source.run("nft", "list", "tables"), "node1 is clean"
+    )
 
 
 def test_the_filter_survives_a_firewall_reload_and_a_stopped_daemon(env: LabEnvironment) -> None:
@@ -109,7 +112,7 @@ def test_the_filter_survives_a_firewall_reload_and_a_stopped_daemon(env: LabEnvi
     host.run("nft", "flush", "ruleset")
     check_filtered(env)
     host.run("systemctl", "stop", "blixardd", seconds=SECONDS)
-    until(lambda: env.client().members().leader not in {"", "node2"}, "there is a leader")
+    wait_until(lambda: env.client().members().leader not in {"", "node2"}, "there is a leader")
     check_filtered(env)
     host.run("systemctl", "start", "blixardd", seconds=SECONDS)
     check_filtered(env)
@@ -135,16 +138,18 @@ def test_the_filter_follows_a_failover_and_a_change(env: LabEnvironment) -> None
         protection = client.vm("db").status.protection
         return bool(protection and protection.taken_at_ms)
 
-    until(is_replicated, "db has a replica", SECONDS)
+    wait_until(is_replicated, "db has a replica", SECONDS)
     env.make_witness_leader()
     env.lab("kill", "node2")
-    until(lambda: client.vm("db").status.state is VmState.UNKNOWN, "node2 is lost", SECONDS)
+    wait_until(lambda: client.vm("db").status.state is VmState.UNKNOWN, "node2 is lost", SECONDS)
     client.recover_vm("db", host_is_off=True)
     listen(env)
     check_filtered(env)
 
     client.update_vm(VmSpec(name="web", labels={"role": "other"}))
-    until(lambda: not connects(env, OPEN), "the label no longer matches")
+    wait_until(lambda: not connects(env, OPEN), "the label no longer matches")
     client.set_security_group(SecurityGroupSpec(name="db", ingress=(SecurityRule(),)))
-    until(lambda: connects(env, CLOSED), "the new rule applies")
-    until(lambda: "bytes from" in shell(env, "web", "cat /tmp/pings"), "the probe gets a reply")
+    wait_until(lambda: connects(env, CLOSED), "the new rule applies")
+    wait_until(
+        lambda: "bytes from" in shell(env, "web", "cat /tmp/pings"), "the probe gets a reply"
+    )

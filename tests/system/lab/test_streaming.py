@@ -16,13 +16,13 @@ from blixard.model.standby import Protect
 from blixard.model.vm import Power, SnapshotState, VmSpec, VmState, WaitCondition
 from blixard.model.volume import MIB
 from tests.support.clusters.lab import TIMEOUT_S
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.cluster import (
     MEMORY_MIB,
     TIMEOUT_SECONDS,
     WITNESS,
     LabEnvironment,
     lab_environment,
-    until,
 )
 from tests.system.lab.moves.guest import boot_sector, boots, counts
 from tests.system.lab.moves.host import Host
@@ -67,15 +67,19 @@ class StreamingGuest:
     def wait_until_counting(self) -> int:
         """Wait for further numbers, and return the highest number that the guest has written."""
         states = {VmState.RUNNING, VmState.MIGRATING}  # a migration may be waiting for the image
-        until(lambda: self.client.vm(self.name).status.state in states, "the VM runs", WAIT_SECONDS)
+        wait_until(
+            lambda: self.client.vm(self.name).status.state in states, "the VM runs", WAIT_SECONDS
+        )
         before = len(counts(self.console()))
-        until(lambda: len(counts(self.console())) > before + 8, "the guest counts", WAIT_SECONDS)
+        wait_until(
+            lambda: len(counts(self.console())) > before + 8, "the guest counts", WAIT_SECONDS
+        )
         return max(counts(self.console()))
 
     def let_image_arrive(self) -> None:
         assert self.is_streaming, "the image has arrived too early for the test"
         self.env.fault_filter.heal()
-        until(lambda: not self.is_streaming, "the disk uses the local image", WAIT_SECONDS)
+        wait_until(lambda: not self.is_streaming, "the disk uses the local image", WAIT_SECONDS)
 
     def check_disk(self, counted: int) -> None:
         """Power off, and assert that the disk has the image and the numbers up to `counted`."""
@@ -139,9 +143,9 @@ def test_snapshot_backup_and_replica_follow_the_switch(env: LabEnvironment, tmp_
             return False
         return True
 
-    until(has_replica, "the replica is complete", WAIT_SECONDS)
+    wait_until(has_replica, "the replica is complete", WAIT_SECONDS)
     env.lab("kill", FIRST)
-    until(has_failed_over, "the VM can fail over")
+    wait_until(has_failed_over, "the VM can fail over")
     client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
     guest.check_disk(counted)
     client.delete_vm(name, force=True)
@@ -152,7 +156,7 @@ def test_drain_follows_a_power_loss_and_a_restart(env: LabEnvironment, tmp_path:
     counted = guest.wait_until_counting()
     env.lab("kill", FIRST)
     env.lab("start", FIRST)
-    until(lambda: boots([guest.console()]) == 2, "the guest has booted again", WAIT_SECONDS)
+    wait_until(lambda: boots([guest.console()]) == 2, "the guest has booted again", WAIT_SECONDS)
     env.first.run("systemctl", "restart", "blixardd", seconds=WAIT_SECONDS)
     env.make_witness_leader()
     guest.wait_until_counting()

@@ -23,7 +23,8 @@ from tests.hypervisor.hosts import writing_boot_sector
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.dashboards import DASHBOARDS, Query, panel_queries, variable_queries
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -42,9 +43,9 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabEnvironment]:
         spec = VmSpec(name=VM, image=VM, memory_mib=64, disk_mib=16, nics=(NicSpec(network="nat"),))
         client.create_vm(spec, power=Power.RUNNING, on_node="node1")
         client.wait_vm(VM, [WaitCondition.RUNNING])
-        until(lambda: len(client.vm_usage(VM).points) > 1, "node1 has samples", WAIT_SECONDS)
+        wait_until(lambda: len(client.vm_usage(VM).points) > 1, "node1 has samples", WAIT_SECONDS)
         lab.migrate(client.vm(VM), "node2")
-        until(
+        wait_until(
             lambda: client.vm_usage(VM).points[-1].node == "node2",
             "node2 has a sample",
             WAIT_SECONDS,
@@ -114,7 +115,7 @@ def test_every_dashboard_query_returns_data(env: LabEnvironment, tmp_path: Path)
             assert all(query.labels <= labels.keys() for labels in result), (query, result)
             return result
 
-        until(has_rates, "Prometheus has scraped each node twice", WAIT_SECONDS)
+        wait_until(has_rates, "Prometheus has scraped each node twice", WAIT_SECONDS)
         for dashboard in DASHBOARDS.values():
             values = {"__rate_interval": "1m"}
             for query in variable_queries(dashboard):

@@ -15,7 +15,8 @@ from blixard.model.network import NetworkSpec
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -59,7 +60,9 @@ def pings(env: LabEnvironment, name: str, target: str) -> bool:
 
 def wait_for_boot(env: LabEnvironment, name: str) -> None:
     env.client().wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
-    until(lambda: succeeds(env, name, "grep nameserver /etc/resolv.conf"), f"{name} has a lease")
+    wait_until(
+        lambda: succeeds(env, name, "grep nameserver /etc/resolv.conf"), f"{name} has a lease"
+    )
     shell(env, name, "ip link set eth0 mtu 1450")  # this guest ignores the MTU from DHCP
 
 
@@ -67,8 +70,10 @@ def test_guests_reach_only_their_own_network(env: LabEnvironment) -> None:
     for tenant, number in GUESTS:
         name, peer = f"{tenant}{number}", f"{tenant}{number % 3 + 1}.{tenant}.blixard.internal"
         assert f"{SUBNETS[tenant]}.1{number}/24" in shell(env, name, "ip address show eth0")
-        until(lambda name=name, peer=peer: pings(env, name, peer), f"{name} reaches {peer}")
-    until(lambda: "10.20.0.11" in env.client().vm("red1").status.addresses, "the lease is shown")
+        wait_until(lambda name=name, peer=peer: pings(env, name, peer), f"{name} reaches {peer}")
+    wait_until(
+        lambda: "10.20.0.11" in env.client().vm("red1").status.addresses, "the lease is shown"
+    )
     assert not succeeds(env, "blue1", "nslookup -type=a red1.red.blixard.internal")
 
     shell(env, "blue1", "ip route add default via 10.21.0.1")
@@ -87,14 +92,16 @@ def test_a_connection_survives_the_migration_of_both_guests(env: LabEnvironment)
         return [int(line) for line in shell(env, "red2", "cat /tmp/received").split("\n")[:-1]]
 
     shell(env, "red2", RECEIVE)
-    until(lambda: succeeds(env, "red2", "netstat -ltn | grep :9000"), "red2 listens")
+    wait_until(lambda: succeeds(env, "red2", "netstat -ltn | grep :9000"), "red2 listens")
     shell(env, "red1", SEND)
-    until(received, "the connection carries data")
+    wait_until(received, "the connection carries data")
     for name, node in (("red1", "node3"), ("red2", "node1")):
         env.migrate(env.client().vm(name), node)
         env.client().wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
         count = len(received())
-        until(lambda count=count: len(received()) > count + 5, f"data flows after {name} migrated")
+        wait_until(
+            lambda count=count: len(received()) > count + 5, f"data flows after {name} migrated"
+        )
     numbers = received()  # neither side would connect again
     assert numbers == list(range(1, len(numbers) + 1))
     assert pings(env, "red1", "red2.red.blixard.internal")
@@ -106,20 +113,20 @@ def test_the_network_outlives_a_firewall_reload_the_daemon_and_a_reboot(
 ) -> None:
     host = env.hosts["node2"]
     host.run("nft", "flush", "ruleset")
-    until(lambda: pings(env, "blue3", "10.21.0.12"), "the firewall table is back")
+    wait_until(lambda: pings(env, "blue3", "10.21.0.12"), "the firewall table is back")
     host.run("systemctl", "stop", "blixardd", seconds=SECONDS)
-    until(lambda: env.client().members().leader not in {"", "node2"}, "there is a leader")
+    wait_until(lambda: env.client().members().leader not in {"", "node2"}, "there is a leader")
     assert pings(env, "blue3", "10.21.0.12")
     env.lab("kill", "node2")
     env.lab("start", "node2")
-    until(lambda: pings(env, "blue3", "10.21.0.12"), "blue2 runs again", SECONDS)
+    wait_until(lambda: pings(env, "blue3", "10.21.0.12"), "blue2 runs again", SECONDS)
 
 
 def test_a_deleted_network_leaves_nothing_behind(env: LabEnvironment) -> None:
     client = env.client()
     for tenant, number in GUESTS:
         client.delete_vm(f"{tenant}{number}", force=True)
-    until(lambda: not client.list_vms(), "the VMs are deleted")
+    wait_until(lambda: not client.list_vms(), "the VMs are deleted")
     for tenant in SUBNETS:
         client.delete_network(tenant)
     script = "ip -o link; nft list tables; virsh net-list; ls /var/lib/libvirt/dnsmasq"
@@ -128,4 +135,4 @@ def test_a_deleted_network_leaves_nothing_behind(env: LabEnvironment) -> None:
         listing = env.hosts[name].run("sh", "-c", script)
         return not any(word in listing for word in ("bxn", "bxv", "blixard_vxlan", "blixard-net"))
 
-    until(lambda: all(map(is_clean, NAMES)), "the hosts have removed the networks")
+    wait_until(lambda: all(map(is_clean, NAMES)), "the hosts have removed the networks")

@@ -17,13 +17,14 @@ from playwright.sync_api import Browser, Page, expect
 
 from blixard.model.cluster import Role
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
 from tests.support.web import journey
 from tests.support.web.accessibility import accessibility_findings, assert_accessible
 from tests.support.web.browser import THEMES, Visit, chromium, navigate
 from tests.support.web.dialogs import change, choose, confirm, press, row
 from tests.support.web.sample_data import MARKUP
 from tests.support.web.screens import routes
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -135,7 +136,7 @@ def test_transfers_show_which_host_sends_an_image(
     (tmp_path / "large.img").write_bytes(random.randbytes(24 << 20))
     env.client("node1").upload_image(tmp_path / "large.img", "large", "1")
     env.client().replicate_image("large", "1", 2)
-    until(lambda: len(env.client().image("large").holders) == 2, "the image has two replicas")
+    wait_until(lambda: len(env.client().image("large").holders) == 2, "the image has two replicas")
     (receiver,) = set(env.hosts) - set(env.client().image("large").holders)
     navigate(page, "/images/large/1")
     choose(page, "Actions", "Replicas and pins")

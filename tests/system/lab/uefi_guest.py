@@ -6,7 +6,8 @@ from blixard.model.operation import DataPath, MigrationWay
 from blixard.model.vm import DiskSpec, Firmware, VmSpec, WaitCondition
 from tests.hypervisor.agent_guests import BOOT_SECONDS
 from tests.support.vm import tpm
-from tests.system.lab.moves.cluster import WITNESS, LabEnvironment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import WITNESS, LabEnvironment
 from tests.system.lab.moves.invariants import placement_problems
 
 NAME = "secure"
@@ -61,4 +62,6 @@ class UefiGuest:
         operation = self._client.operation(self._env.migrate(self._client.vm(NAME), target))
         assert operation.data_path is not None
         assert (operation.way, operation.data_path.path) == (MigrationWay.LIVE, path)
-        until(lambda: not any(placement_problems(self._env, NAME)), f"only {target} has the VM")
+        wait_until(
+            lambda: not any(placement_problems(self._env, NAME)), f"only {target} has the VM"
+        )

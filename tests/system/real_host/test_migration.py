@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from blixard.model.operation import DataPath, DataPathChoice, OperationState, Re
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.guest import boot_sector, boots, counts
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
@@ -100,13 +101,6 @@ def test_a_vm_migrates_with_native_tls_under_apparmor(
         assert denials(host) == []
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
-
-
 def test_a_migration_onto_a_replica_is_undone_and_completed_under_apparmor(
     hosts: dict[str, RealHost], tmp_path: Path
 ) -> None:
@@ -127,15 +121,27 @@ def test_a_migration_onto_a_replica_is_undone_and_completed_under_apparmor(
         vm = client.create_vm(spec, power=Power.RUNNING)
         client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=900)
         source, directory = hosts[vm.node], f"/var/lib/blixard/vms/{vm.uuid}"
-        wait_until(lambda: (client.migrate_vm(NAME, dry_run=True).replica or ReplicaUse()).used)
+        wait_until(
+            lambda: (client.migrate_vm(NAME, dry_run=True).replica or ReplicaUse()).used,
+            seconds=TIMEOUT_SECONDS,
+            poll_seconds=0.5,
+        )
 
         slow = client.migrate_vm(NAME, mib_per_second=1)
-        wait_until(lambda: "overlay-" in source.run(f"virsh dumpxml {NAME}"))
+        wait_until(
+            lambda: "overlay-" in source.run(f"virsh dumpxml {NAME}"),
+            seconds=TIMEOUT_SECONDS,
+            poll_seconds=0.5,
+        )
         client.cancel_operation(slow.id)
         assert client.wait_operation(slow.id, timeout_seconds=900).state is OperationState.CANCELLED
         assert "overlay-" not in source.run(f"virsh dumpxml {NAME}; ls {directory}")
         counted = len(counts(wait_for_count(source, vm.uuid)))
-        wait_until(lambda: len(counts(wait_for_count(source, vm.uuid))) > counted + 1)
+        wait_until(
+            lambda: len(counts(wait_for_count(source, vm.uuid))) > counted + 1,
+            seconds=TIMEOUT_SECONDS,
+            poll_seconds=0.5,
+        )
 
         operation = client.wait_operation(client.migrate_vm(NAME).id, timeout_seconds=900)
     assert operation.state is OperationState.COMPLETED, operation.message

@@ -9,7 +9,7 @@ from blixard.model.network import NetworkSpec
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.vm import NicSpec, VmSpec
 from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, in_guest
-from tests.system.lab.moves.cluster import until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
@@ -57,23 +57,23 @@ def test_a_vm_runs_on_a_vlan_and_in_a_security_group(
     client.set_security_group(SecurityGroupSpec(name="closed"))
     try:
         update(nics=(*nics, NicSpec(network="dmz")))
-        until(lambda: guest_succeeds("ip link set eth1 up"), "the guest has eth1", SECONDS)
+        wait_until(lambda: guest_succeeds("ip link set eth1 up"), "the guest has eth1", SECONDS)
         in_guest(client, vm, "ip address add 10.30.0.5/24 dev eth1")
-        until(switch_reaches_guest, "VLAN 20 reaches the guest", SECONDS)
+        wait_until(switch_reaches_guest, "VLAN 20 reaches the guest", SECONDS)
         assert not guest_succeeds("ping -c 1 -W 3 10.30.0.21")
 
         update(security_groups=("closed",))
-        until(lambda: not switch_reaches_guest(), "the group applies", SECONDS)
+        wait_until(lambda: not switch_reaches_guest(), "the group applies", SECONDS)
         assert guest_succeeds("ping -c 1 -W 10 10.30.0.20")
         assert guest_succeeds("udhcpc -i eth0 -n -q -f -s /bin/true")
         assert "blixard_groups_guard" in host.run("nft flush ruleset && nft list tables")
         assert not switch_reaches_guest()
-        until(lambda: guest_succeeds("ping -c 1 10.30.0.20"), "the table is back", SECONDS)
+        wait_until(lambda: guest_succeeds("ping -c 1 10.30.0.20"), "the table is back", SECONDS)
         assert not switch_reaches_guest()
 
         ping = SecurityRule(protocol="icmp", address="10.30.0.20")
         client.set_security_group(SecurityGroupSpec(name="closed", ingress=(ping,)))
-        until(switch_reaches_guest, "the new rule applies", SECONDS)
+        wait_until(switch_reaches_guest, "the new rule applies", SECONDS)
         assert denials(host) == []
     finally:
         update(nics=nics, security_groups=())
@@ -99,7 +99,9 @@ def test_the_network_limit_slows_the_traffic_from_a_guest(
         filters = (
             "for tap in $(ls /sys/class/net | grep vnet); do tc filter show dev $tap ingress; done"
         )
-        until(lambda: ("police" in host.run(filters)) == bool(mbit), "the limit applies", SECONDS)
+        wait_until(
+            lambda: ("police" in host.run(filters)) == bool(mbit), "the limit applies", SECONDS
+        )
 
     set_limit(1)
     try:

@@ -16,7 +16,7 @@ from tests.support.clusters.real_host import (
     denials,
     in_guest,
 )
-from tests.system.lab.moves.cluster import until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
@@ -35,7 +35,7 @@ def guest(host: RealHost, client: Client, vm: str) -> Iterator[str]:
     """The name of a running VM whose root disk is on NFS."""
     host.run(NFS)
     client.set_pool(PoolSpec(name="nfs", path="/mnt/pool", shared=True))
-    until(lambda: not problem(client), "the node can use the pool", SECONDS)
+    wait_until(lambda: not problem(client), "the node can use the pool", SECONDS)
     client.create_vm(
         VmSpec(name="on-nfs", image="tiny:1", memory_mib=160, pool="nfs"), power=Power.RUNNING
     )
@@ -58,7 +58,9 @@ def test_a_volume_moves_to_nfs_and_back(
 ) -> None:
     def move(pool: str) -> None:
         client.apply_volume("data", pool=pool or "default")
-        until(lambda: client.volume("data").current_pool == pool, "the volume has moved", SECONDS)
+        wait_until(
+            lambda: client.volume("data").current_pool == pool, "the volume has moved", SECONDS
+        )
         await_guest(client, vm)
 
     move("nfs")
@@ -75,7 +77,7 @@ def test_a_stopped_nfs_server_stalls_nothing_else(
     host.run("systemctl stop nfs-server")
     # QEMU then has a read under way, which hangs until the server returns.
     in_guest(client, guest, "dd if=/dev/vda of=/dev/null bs=1M >/dev/null 2>&1 &")
-    until(lambda: "does not respond" in problem(client), "the pool is reported", SECONDS)
+    wait_until(lambda: "does not respond" in problem(client), "the pool is reported", SECONDS)
     assert "does not respond" in client.vm(guest).status.message
 
     client.create_vm(VmSpec(name="local", image="tiny:1", memory_mib=64), power=Power.RUNNING)
@@ -87,7 +89,7 @@ def test_a_stopped_nfs_server_stalls_nothing_else(
     await_guest(client, vm)
 
     host.run("systemctl start nfs-server")
-    until(lambda: not problem(client), "the pool is back", SECONDS)
+    wait_until(lambda: not problem(client), "the pool is back", SECONDS)
     client.wait_vm(guest, (WaitCondition.RUNNING, WaitCondition.AGENT), timeout_seconds=SECONDS)
     in_guest(client, guest, "dd if=/dev/vda of=/dev/null bs=1M count=1")
     assert denials(host) == []

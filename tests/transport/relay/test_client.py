@@ -12,8 +12,9 @@ from aiohttp import web
 from blixard.model.errors import BlixardError
 from blixard.transport.relay import dial, frames
 from blixard.transport.relay.client import ClientSettings
-from tests.support.relay.loopback import LoopbackRelay, until
+from tests.support.relay.loopback import LoopbackRelay
 from tests.support.security.certificates import certificates
+from tests.support.waiting import until
 
 QUICK = ClientSettings(retry_seconds=0.01, retry_seconds_max=0.05)
 

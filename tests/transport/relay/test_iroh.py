@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import signal
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
 from tests.support.network.nat import Nat, NatNetwork, missing_prerequisite, nat_network
 from tests.support.relay.peers import Iroh, iroh_with_test_ca
 from tests.support.relay.process import RelayProcess, relay_process
+from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.slow,
@@ -36,13 +36,6 @@ def network() -> Iterator[NatNetwork]:
 def relay(iroh: Iroh, network: NatNetwork) -> Iterator[RelayProcess]:
     with relay_process(network.add_host(), files=iroh.ca_files) as running:
         yield running
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.mark.smoke

@@ -22,9 +22,10 @@ from blixard.transport.relay.server import program
 from blixard.transport.relay.server.initial_files import create_missing
 from blixard.transport.relay.server.program import RelayProgram
 from tests.support.programs.command import run_command
-from tests.support.relay.loopback import WAIT_SECONDS, RecordingClient, until
+from tests.support.relay.loopback import WAIT_SECONDS, RecordingClient
 from tests.support.relay.process import RelayProcess, relay_process
 from tests.support.security.certificates import certificates
+from tests.support.waiting import until
 
 QUICK = ClientSettings(retry_seconds=0.01, retry_seconds_max=0.05)
 

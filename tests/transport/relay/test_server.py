@@ -15,14 +15,9 @@ from blixard.transport.relay.client import ClientSettings
 from blixard.transport.relay.frames import FrameType, Status
 from blixard.transport.relay.server.access import Access
 from blixard.transport.relay.server.limits import RelayLimits
-from tests.support.relay.loopback import (
-    METRICS_TOKEN,
-    TOKEN,
-    LoopbackRelay,
-    loopback_relay,
-    until,
-)
+from tests.support.relay.loopback import METRICS_TOKEN, TOKEN, LoopbackRelay, loopback_relay
 from tests.support.security.certificates import certificates
+from tests.support.waiting import until
 
 Http, WebSocket = aiohttp.ClientSession, aiohttp.ClientWebSocketResponse
 QUICK = ClientSettings(retry_seconds=0.01, retry_seconds_max=0.05)

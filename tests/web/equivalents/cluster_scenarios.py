@@ -13,7 +13,7 @@ from blixard.model.pool import PoolSpec
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
-from tests.support.clusters.lab_cluster import wait_until
+from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
 from tests.support.web.dialogs import press
 from tests.web.equivalents.case import AWKWARD, Case, Rounds, scenario

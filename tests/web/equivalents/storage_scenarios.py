@@ -11,7 +11,7 @@ from typing import Any
 
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import VmSpec
-from tests.support.clusters.lab_cluster import wait_until
+from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
 from tests.web.equivalents.case import Case, Rounds, scenario
 from tests.web.equivalents.faults import SLOW_IMAGE

@@ -33,7 +33,7 @@ from tests.hypervisor.migration_hosts import (
     ignore_progress,
     open_pair,
 )
-from tests.support.vm.guard import wait_until
+from tests.support.waiting import wait_until
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
 pytestmark = pytest.mark.libvirt

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -21,6 +21,7 @@ from blixard.model.vm import Firmware
 from tests.hypervisor.checkpoint_reader import blocks, write_as_guest
 from tests.hypervisor.hosts import BASE_BYTES, READY, TIMEOUT_SECONDS, qemu_io
 from tests.hypervisor.migration_hosts import LibvirtHostPair, PrivateHost, open_pair
+from tests.support.waiting import until
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
 pytestmark = pytest.mark.libvirt
@@ -114,12 +115,6 @@ async def count(host: PrivateHost, domain: Domain) -> int:
         await console.close()
 
 
-async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        while not await condition():
-            await asyncio.sleep(_POLL_SECONDS)
-
-
 async def state(host: PrivateHost, domain: Domain) -> DomainState | None:
     observation = await host.backend.observe(domain.uuid)
     return None if observation is None else observation.state
@@ -156,7 +151,7 @@ async def test_uefi_variables_are_migrated(pair: LibvirtHostPair):
     source_nvram = VmFiles(Path(domain.directory)).nvram
     template = source_nvram.read_bytes()
     await until(
-        lambda: _has_changed(source_nvram, template)
+        lambda: _has_changed(source_nvram, template), poll_seconds=_POLL_SECONDS
     )  # the firmware updates them at each boot
     await pair.source.backend.pause(domain.uuid)
     on_target = pair.on_target(domain)
@@ -171,7 +166,9 @@ async def test_uefi_variables_are_migrated(pair: LibvirtHostPair):
         "the variables are persisted in case QEMU exits"
     )
     await pair.target.backend.start(domain.uuid)
-    await until(lambda: _has_changed(target_nvram, source_nvram.read_bytes()))
+    await until(
+        lambda: _has_changed(target_nvram, source_nvram.read_bytes()), poll_seconds=_POLL_SECONDS
+    )
 
 
 async def _has_changed(file: Path, before: bytes) -> bool:
@@ -183,7 +180,9 @@ async def test_guest_that_crashes_on_the_target_can_boot_there(pair: LibvirtHost
     on_target = pair.on_target(domain)
     assert await pair.send(on_target)
     await pair.target.crash(domain.uuid)
-    await until(lambda: _has_state(pair.target, domain, DomainState.FAILED))
+    await until(
+        lambda: _has_state(pair.target, domain, DomainState.FAILED), poll_seconds=_POLL_SECONDS
+    )
     assert await pair.target.backend.has_arrived(domain.uuid), "the disk is complete"
     await pair.target.backend.start(domain.uuid)
     await pair.target.wait_booted(on_target)
@@ -242,7 +241,7 @@ async def test_source_keeps_the_guest_if_its_libvirtd_dies_at_the_switchover(pai
         await pair.send(pair.on_target(domain))
     assert caught.value.code is Code.UNAVAILABLE
     await asyncio.to_thread(pair.source.namespaces.start)
-    await until(pair.source.is_connected)
+    await until(pair.source.is_connected, poll_seconds=_POLL_SECONDS)
     assert await pair.source.backend.reclaim_guest(domain.uuid)
     assert await state(pair.source, domain) is DomainState.RUNNING
     assert await state(pair.target, domain) is DomainState.PAUSED
@@ -394,6 +393,6 @@ async def test_rate_limit_is_shared_by_all_disks(pair: LibvirtHostPair):
             )
         )
         await copying.wait()
-        await until(two_disks_share_the_limit)
+        await until(two_disks_share_the_limit, poll_seconds=_POLL_SECONDS)
         assert await pair.source.backend.abort_migration(domain.uuid)
     assert not sending.result()

@@ -15,10 +15,11 @@ from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.replication import index
 from blixard.replication.index import ROOT_DISK_KEY
+from tests.support.waiting import wait_until
 from tests.system.lab.checkpoints import guest
 from tests.system.lab.checkpoints.compare import fetch_disks, merge_replica, require_equal
 from tests.system.lab.checkpoints.filesystems import REPLICAS, SCRATCH, VMS
-from tests.system.lab.moves.cluster import LabEnvironment, until
+from tests.system.lab.moves.cluster import LabEnvironment
 from tests.system.lab.moves.host import Host
 
 IMAGE = "writing"
@@ -126,7 +127,7 @@ class VmUnderTest:
                 return condition()
             return False
 
-        until(check, what, SECONDS)
+        wait_until(check, what, SECONDS)
 
     def write(self, mib: int) -> None:
         """Write random data to the volume through QEMU, because the BIOS does not see it."""

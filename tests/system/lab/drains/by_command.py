@@ -8,6 +8,7 @@ import time
 from blixard.model.placement import NodeState
 from blixard.model.vm import VmState
 from blixard.reconcile.drain.plan import END_TIMEOUT_SECONDS
+from tests.support.waiting import wait_until
 from tests.system.lab.drains.guests import GuestGroup
 from tests.system.lab.drains.nodes import (
     boot_ids,
@@ -21,7 +22,7 @@ from tests.system.lab.drains.nodes import (
 )
 from tests.system.lab.moves.attempt import CLEANUP_SECONDS
 from tests.system.lab.moves.breakpoints import LIBVIRTD
-from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, until
+from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment
 
 DEADLINE_SECONDS = 20
 GRACE_SECONDS = END_TIMEOUT_SECONDS + 60.0
@@ -35,7 +36,7 @@ def coordinator_reboots(env: LabEnvironment) -> str:
         expect_success(env, WITNESS, "cordon", WITNESS)
         coordinator = env.hosts[WITNESS]
         coordinator.run("systemd-run", "--quiet", "blixard", "node", "drain", source)
-        until(lambda: is_migrating(env), "a guest is migrating")
+        wait_until(lambda: is_migrating(env), "a guest is migrating")
         before = boot_ids(env)
         coordinator.run("systemctl", "reboot")
         output = expect_success(env, other, "drain", source)
@@ -79,7 +80,7 @@ def autostart_on_cordoned_host(env: LabEnvironment) -> str:
         assert not guests_on(host), "a guest is running on the cordoned host"
         assert states(env)[drained] is NodeState.DRAINED
         expect_success(env, other, "uncordon", drained)
-        until(
+        wait_until(
             lambda: client.vm(unmigratable).status.state is VmState.RUNNING,
             f"{unmigratable} is running again",
         )

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 from blixard.model.operation import OperationKind
 from blixard.model.placement import NodeState
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
 from tests.system.lab.drains.guests import GuestGroup
 from tests.system.lab.drains.nodes import (
     ask_for_reboot,
@@ -22,7 +23,7 @@ from tests.system.lab.drains.nodes import (
 from tests.system.lab.drains.package import newer_package
 from tests.system.lab.drains.playbook import Playbook
 from tests.system.lab.drains.scheduled import scheduled
-from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, until
+from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment
 
 ROLLING = ROOT / "playbooks/rolling_migration.yml"
 DEADLINE_SECONDS = 60
@@ -78,7 +79,7 @@ def killed_runs(env: LabEnvironment) -> str:
         before = ask_for_reboot(env, NAMES)
         for stage, is_reached in stages.items():
             with rolling(env) as run:
-                until(is_reached, stage, STAGE_SECONDS)
+                wait_until(is_reached, stage, STAGE_SECONDS)
                 assert not run.is_over, run.tail
         with rolling(env) as run:
             run.succeeds()
@@ -185,7 +186,7 @@ def return_to_full_hosts(env: LabEnvironment) -> str:
         first, second = (name for name, node in guests.initial_nodes.items() if node == FIRST)
         ask_for_reboot(env, [FIRST])
         with rolling(env) as run:
-            until(
+            wait_until(
                 lambda: states(env)[FIRST] is NodeState.DRAINED,
                 "the host is drained",
                 STAGE_SECONDS,

@@ -11,7 +11,8 @@ from typing import Self
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment, TimedOut, until
+from tests.support.waiting import TimedOut, wait_until
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment
 from tests.system.lab.moves.guest import Logs, boots
 from tests.system.lab.moves.invariants import placement_problems, split_brain
 
@@ -33,7 +34,7 @@ class GuestMonitor:
         with ExitStack() as stack:
             for name, logs in self._logs.items():
                 stack.enter_context(logs)
-                until(logs.count, f"{name} counts")
+                wait_until(logs.count, f"{name} counts")
                 self._boots[name] = boots(logs.read())
             self._stack = stack.pop_all()
         return self
@@ -49,7 +50,7 @@ class GuestMonitor:
         """
         written = {name: logs.count() for name, logs in self._logs.items()}
         for name, logs in self._logs.items():
-            until(partial(_is_longer, logs, written[name]), f"{name} keeps counting")
+            wait_until(partial(_is_longer, logs, written[name]), f"{name} keeps counting")
             assert not (problem := split_brain(logs)), f"{name}: {problem}"
             now, before = boots(logs.read()), self._boots[name]
             assert now == before or name in rebooted, f"{name} rebooted {now - before} times"
@@ -61,7 +62,7 @@ class GuestMonitor:
             return not found
 
         try:
-            until(are_healthy, "each VM runs exactly once")
+            wait_until(are_healthy, "each VM runs exactly once")
         except TimedOut as timeout:
             raise AssertionError("; ".join(found)) from timeout
 

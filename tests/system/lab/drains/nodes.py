@@ -11,7 +11,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.placement import NodeState, PlacementRules
 from blixard.model.replicated.resource_usage import QEMU_MIB
-from tests.system.lab.moves.cluster import MEMORY_MIB, NAMES, LabEnvironment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import MEMORY_MIB, NAMES, LabEnvironment
 from tests.system.lab.moves.host import Host
 
 REBOOT_REQUIRED = "/run/reboot-required"
@@ -100,7 +101,7 @@ def reset_cluster(env: LabEnvironment) -> None:
     for operation in client.operations(running=True):
         with suppress(BlixardError):  # the operation has ended, or is part of another operation
             client.cancel_operation(operation.id)
-    until(lambda: not client.operations(running=True), "every operation has ended")
+    wait_until(lambda: not client.operations(running=True), "every operation has ended")
     for name in NAMES:
         env.hosts[name].path(REBOOT_REQUIRED).unlink(missing_ok=True)
         client.uncordon_node(name)

@@ -13,7 +13,8 @@ from tempfile import TemporaryFile
 from typing import Self
 
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import LabEnvironment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment
 
 RUN_SECONDS = 1200.0
 _RECAP = re.compile(r"(node\d+|localhost) +: ok=\d+ changed=(\d+) failed=(\d+)(.*)")
@@ -84,7 +85,9 @@ class Playbook:
 
     def wait_for_output(self, text: str) -> None:
         """Wait until the run has printed a text."""
-        until(lambda: text in self.output or self.is_over, f"the run prints {text!r}", RUN_SECONDS)
+        wait_until(
+            lambda: text in self.output or self.is_over, f"the run prints {text!r}", RUN_SECONDS
+        )
         assert text in self.output, f"the run did not print {text!r}: {self.tail}"
 
     @property

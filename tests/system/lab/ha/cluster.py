@@ -20,9 +20,10 @@ from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec
 from blixard.model.vm_recovery import OldDiskState
 from tests.support.clusters.redfish import system_uuid
+from tests.support.waiting import TimedOut, wait_until
 from tests.system.lab.ha.guest import disk_image
 from tests.system.lab.ha.record import Entry, Record, longest_pause, split_brain
-from tests.system.lab.moves.cluster import NAMES, LabEnvironment, TimedOut, lab_environment
+from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment
 from tests.system.lab.moves.host import Host
 
 LEASE_SECONDS = 30
@@ -49,17 +50,13 @@ def wait_for(
     poll_seconds: float = 1.0,
 ) -> T:
     """Poll until a condition returns a true value, and return it. A failed call counts as false."""
-    deadline, problem = time.monotonic() + seconds, ""
-    while True:
-        try:
-            if found := condition():
-                return found
-            problem = ""
-        except (BlixardError, FileNotFoundError) as error:
-            problem = f": {error}"
-        if time.monotonic() > deadline:
-            raise TimedOut(f"timed out after {seconds:g} s waiting until {what}{problem}")
-        time.sleep(poll_seconds)
+    return wait_until(
+        condition,
+        what,
+        seconds,
+        ignore=lambda error: isinstance(error, BlixardError | FileNotFoundError),
+        poll_seconds=poll_seconds,
+    )
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,8 @@ from typing import Any
 
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import NAMES, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import NAMES
 from tests.system.lab.moves.host import Host
 
 LOST = "node3"
@@ -88,7 +89,9 @@ class Scenario:
         self._check("web1")
         assert old_host.find("qemu-system", "guest=web1,")
         self._lab("heal")
-        until(lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS)
+        wait_until(
+            lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS
+        )
         assert not old_host.find("qemu-system", "guest=web1,"), "the old guest is still running"
         (old,) = self._old_disks()
         before = old_host.run("sha256sum", *old["paths"])
@@ -108,7 +111,7 @@ class Scenario:
         self._wait_for_replicas(*VMS)
         host, uuid = Host(self._lab, LOST), self._show("db2")["uuid"]
         host.run("systemctl", "poweroff", "--no-block")
-        until(lambda: not host.init, "the host is off", SECONDS)
+        wait_until(lambda: not host.init, "the host is off", SECONDS)
         (disk,) = self._lab.disk(LOST).glob(f"**/blixard/vms/{uuid}/root.qcow2")
         last = _count_on(disk)
         self._cli("vm", "recover", "db2", "--host-is-off")
@@ -118,7 +121,9 @@ class Scenario:
         self._lab("start", LOST)
         for name in VMS:
             self._in_guest(name, "true")
-        until(lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS)
+        wait_until(
+            lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS
+        )
         self._cli("vm", "migrate", "db2", "--to", LOST)
         yield (
             f"{LOST} was shut down: the replica of db2 had all {last} writes, and the other VMs "
@@ -238,7 +243,7 @@ class Scenario:
             taken = {vm["spec"]["name"]: vm["status"]["protection"]["taken_at_ms"] for vm in vms}
             return all(taken[name] > now_ms for name in names)
 
-        until(are_replicated, f"{', '.join(names)} have new replicas", SECONDS)
+        wait_until(are_replicated, f"{', '.join(names)} have new replicas", SECONDS)
 
 
 def _count_on(disk: Path) -> int:

@@ -8,8 +8,9 @@ from contextlib import suppress
 from blixard.model.errors import BlixardError
 from blixard.model.operation import ENDED
 from blixard.model.vm import Vm
+from tests.support.waiting import TimedOut, wait_until
 from tests.system.lab.moves.breakpoints import DAEMON, LIBVIRTD, HeldMigration
-from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, TimedOut, until
+from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment
 from tests.system.lab.moves.faults import inject
 from tests.system.lab.moves.guest import Logs, boots
 from tests.system.lab.moves.invariants import problems, split_brain, unexpected_reboots
@@ -43,7 +44,7 @@ def attempt(env: LabEnvironment, vm: Vm, cell: Cell) -> Vm:
             undo()
         _check_recovery(env, vm, held.operation)
         written = logs.count()
-        until(lambda: logs.count() > written, "the guest keeps counting")
+        wait_until(lambda: logs.count() > written, "the guest keeps counting")
         assert not (problem := split_brain(logs)), problem
         if not loses_memory(cell):
             assert not (problem := unexpected_reboots(logs, before)), problem
@@ -62,7 +63,7 @@ def _keep_fault(env: LabEnvironment, cell: Cell, operation: str) -> None:
         return found is not None and found.state in ENDED
 
     with suppress(TimedOut):
-        until(is_over, "the operation ends", FAULT_SECONDS)
+        wait_until(is_over, "the operation ends", FAULT_SECONDS)
 
 
 def _check_target_waits(
@@ -76,9 +77,9 @@ def _check_target_waits(
         shown = found is not None and found.message.startswith(f"transfer to {target} is complete")
         return shown and vm.uuid in host.run("virsh", "list", "--state-paused", "--uuid")
 
-    until(is_kept, f"the transfer to {target} is reported as complete")
+    wait_until(is_kept, f"the transfer to {target} is reported as complete")
     host.kill(DAEMON)  # the restarted daemon does not know why the guest is paused
-    until(lambda: _is_responding(env, target), f"{target} responds again")
+    wait_until(lambda: _is_responding(env, target), f"{target} responds again")
     host.kill(LIBVIRTD)
     time.sleep(CLEANUP_SECONDS)
     assert is_kept(), f"{target} did not keep the guest"
@@ -91,8 +92,8 @@ def _check_target_waits(
                 return False
             return True
 
-        until(is_resolved, "an operator can confirm that the source host is off")
-        until(
+        wait_until(is_resolved, "an operator can confirm that the source host is off")
+        wait_until(
             lambda: vm.uuid in host.run("virsh", "list", "--state-running", "--uuid"), "the VM runs"
         )
 
@@ -112,6 +113,6 @@ def _check_recovery(env: LabEnvironment, vm: Vm, operation: str) -> None:
         return not found
 
     try:
-        until(is_healthy, "no problems remain")
+        wait_until(is_healthy, "no problems remain")
     except TimedOut as timeout:
         raise AssertionError("; ".join(found)) from timeout

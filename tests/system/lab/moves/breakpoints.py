@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from blixard.model.operation import OperationState
 from blixard.model.vm import Vm
-from tests.system.lab.moves.cluster import LabEnvironment, until
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.matrix import Phase
 
@@ -42,7 +43,7 @@ class HeldMigration:
         self.operation = operation.id
         if phase is Phase.PREPARING:
             ticket = f"/run/blixard/permits/{self._vm.uuid}.{operation.id}"
-            until(self._target.path(ticket).exists, "the target is preparing")
+            wait_until(self._target.path(ticket).exists, "the target is preparing")
             return
         self._transfer()
         if phase is Phase.TRANSFERRING:
@@ -53,13 +54,13 @@ class HeldMigration:
         packet_filter.heal()
         drop(self._source, port)
         if phase is Phase.SWITCHING:
-            until(lambda: self._is_paused(self._source), "the guest is paused on the source")
+            wait_until(lambda: self._is_paused(self._source), "the guest is paused on the source")
             return
-        until(self._is_received, "the guest is complete on the target")
+        wait_until(self._is_received, "the guest is complete on the target")
         if phase is Phase.COMPLETING:
             self._stop(self._target, DAEMON)
             packet_filter.heal()
-            until(
+            wait_until(
                 lambda: self._state() is OperationState.COMPLETING, "the run permit is transferred"
             )
 
@@ -72,9 +73,13 @@ class HeldMigration:
         """Advance until the two libvirtds have negotiated, and the disk transfer is next."""
         packet_filter, source = self._env.breakpoint_filter, self._source
         libvirt = self._libvirt_position
-        until(lambda: len(packet_filter.ports(source)) > libvirt, "the source reaches the target")
+        wait_until(
+            lambda: len(packet_filter.ports(source)) > libvirt, "the source reaches the target"
+        )
         packet_filter.drop_new_connections(source)
-        until(lambda: len(packet_filter.ports(source)) > libvirt + 1, "the disk transfer starts")
+        wait_until(
+            lambda: len(packet_filter.ports(source)) > libvirt + 1, "the disk transfer starts"
+        )
 
     def _stop(self, host: Host, process: str) -> None:
         host.suspend(process)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import json
 import random
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -19,31 +18,18 @@ from blixard.model.operation import DataPath, Operation
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.guest import boot_sector
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.traffic import PacketFilter
 
 TIMEOUT_SECONDS = 60.0
-POLL_SECONDS = 0.1
 MEMORY_MIB = 64
 WITNESS = "node3"
 NAMES = ("node1", "node2", WITNESS)
 IMAGE = "counting"
 RELEASE = "trixie"
 """Without KVM, the QEMU of Debian 12 can lose a guest's writes during live migration."""
-
-
-class TimedOut(AssertionError):
-    """A condition did not become true in time."""
-
-
-def until(condition: Callable[[], object], what: str, seconds: float = TIMEOUT_SECONDS) -> None:
-    """Poll until a condition holds. Raises TimedOut otherwise."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimedOut(f"timed out after {seconds:g} s waiting until {what}")
-        time.sleep(POLL_SECONDS)
 
 
 class LabEnvironment:
@@ -147,7 +133,7 @@ class LabEnvironment:
 
     def make_witness_leader(self) -> None:
         """Wait until every member is ready, and make the third host the leader."""
-        until(self._are_members_ready, "every member is ready")
+        wait_until(self._are_members_ready, "every member is ready")
         if self.client().members().leader != WITNESS:
             self.client().transfer_leadership(WITNESS)
 

@@ -10,8 +10,9 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation, OperationState
 from blixard.model.vm import WaitCondition
 from blixard.model.volume import MIB
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.breakpoints import DAEMON, HeldMigration
-from tests.system.lab.moves.cluster import TIMEOUT_SECONDS, until
+from tests.system.lab.moves.cluster import TIMEOUT_SECONDS
 from tests.system.lab.moves.faults import QEMU
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.invariants import placement_problems
@@ -53,7 +54,7 @@ def stopped(guest: ReplicatedGuest) -> None:
     guest.client.stop_vm(guest.name, timeout_seconds=int(TIMEOUT_SECONDS))
     guest.wait_for(WaitCondition.STOPPED)
     for _ in range(2):
-        until(lambda: guest.planned_use().used, "the replica can be used")
+        wait_until(lambda: guest.planned_use().used, "the replica can be used")
         migrate(guest)
         guest.check_disks()
     guest.client.start_vm(guest.name)
@@ -117,8 +118,10 @@ def missing_bitmap(guest: ReplicatedGuest) -> None:
     target.suspend(DAEMON)
     try:
         source.kill(QEMU)
-        until(lambda: not source.find(QEMU), "QEMU has exited")
-        until(lambda: "unknown" in guest.planned_use().reason, "the plan names the lost bitmap")
+        wait_until(lambda: not source.find(QEMU), "QEMU has exited")
+        wait_until(
+            lambda: "unknown" in guest.planned_use().reason, "the plan names the lost bitmap"
+        )
         started = guest.client.migrate_vm(guest.name, target.name, force=True)
     finally:
         target.resume(DAEMON)
@@ -153,7 +156,7 @@ def failover_to_lent_replica(guest: ReplicatedGuest) -> None:
     # The start causes another update, which must end first. `HeldMigration` would mistake its
     # connection for one of the migration.
     started_at = guest.counted()
-    until(lambda: guest.counted() > started_at + 40, "the guest has run for ten seconds")
+    wait_until(lambda: guest.counted() > started_at + 40, "the guest has run for ten seconds")
     guest.write_changes(expected=False)
     held = HeldMigration(guest.env, guest.vm, source, target)
     try:
@@ -173,7 +176,7 @@ def _fail_over(guest: ReplicatedGuest, survivor: Host, lost: Host, counted: int)
         return True
 
     try:
-        until(has_failed_over, "the VM can fail over")
+        wait_until(has_failed_over, "the VM can fail over")
         guest.wait_for(WaitCondition.RUNNING)
         assert guest.host.name == survivor.name
         guest.check_disks(counted)
@@ -199,9 +202,9 @@ def _wait_for_file(guest: ReplicatedGuest, name: str, *hosts: Host) -> Host:
 
 def _check_and_migrate(guest: ReplicatedGuest) -> None:
     """Check the VM's disks, and then use the replica, so that the next check covers it too."""
-    until(lambda: not list(placement_problems(guest.env, guest.name)), "the VM runs once")
+    wait_until(lambda: not list(placement_problems(guest.env, guest.name)), "the VM runs once")
     guest.check_disks()
-    until(lambda: guest.planned_use().used, "the replica can be used")
+    wait_until(lambda: guest.planned_use().used, "the replica can be used")
     migrate(guest)
 
 

@@ -17,13 +17,13 @@ from blixard.model.operation import ReplicaUse
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, Vm, VmSpec, WaitCondition
 from blixard.model.volume import MIB
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.cluster import (
     MEMORY_MIB,
     NAMES,
     TIMEOUT_SECONDS,
     WITNESS,
     LabEnvironment,
-    until,
 )
 from tests.system.lab.moves.guest import SECTOR_BYTES, boot_sector, counts, offset_of
 from tests.system.lab.moves.host import Host
@@ -115,7 +115,7 @@ class ReplicatedGuest:
             self.write_changes()
             return self.planned_use().changed_bytes >= 2 * MIB
 
-        until(has_changes, "a migration would send changed blocks", 2 * TIMEOUT_SECONDS)
+        wait_until(has_changes, "a migration would send changed blocks", 2 * TIMEOUT_SECONDS)
 
     def write_changes(self, *, expected: bool = True) -> None:
         """Write and discard random ranges once. Without `expected`, the writes must get lost."""

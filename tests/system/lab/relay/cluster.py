@@ -7,14 +7,11 @@ import os
 import re
 import shlex
 import subprocess
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import until
 
 PUBLIC = "node1"
 BEHIND_NAT = ("node2", "node3")
@@ -99,8 +96,3 @@ class NatLab:
     def _lab_inventory(self) -> dict[str, Any]:
         inventory: dict[str, Any] = json.loads((self.lab.directory / "inventory.json").read_text())
         return inventory
-
-
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    """Poll slowly, because each poll starts a command on a host."""
-    until(lambda: condition() or time.sleep(1), what, SECONDS)

@@ -15,7 +15,8 @@ import pytest
 
 from tests.support.clusters.lab import TIMEOUT_S, Lab
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.relay.cluster import BEHIND_NAT, NODES, PUBLIC, NatLab, Topology, wait_until
+from tests.support.waiting import wait_until
+from tests.system.lab.relay.cluster import BEHIND_NAT, NODES, PUBLIC, SECONDS, NatLab, Topology
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -58,7 +59,7 @@ def test_transport_status_shows_the_path_that_the_nats_permit(cluster: NatLab) -
             paths = cluster.paths(node).items()
             return {name: (p["path"], p["tcp_unreachable"]) for name, p in paths} == expected
 
-        wait_until(has_settled, f"{node} has the paths {expected}")
+        wait_until(has_settled, f"{node} has the paths {expected}", SECONDS, poll_seconds=1)
         address = {"direct": f"{cluster.address(peer)}:7002", "relay": relay}[cluster.topology.path]
         assert cluster.paths(node)[peer]["address"] == address
         table = cluster.cli(node, "transport", "status")
@@ -109,7 +110,7 @@ def test_migration_and_replication_need_a_tcp_path(cluster: NatLab) -> None:
         found: dict[str, Any] = cluster.query(A, "vm", "show", f"on-{A}")["status"]["protection"]
         return found
 
-    wait_until(lambda: protection()["taken_at_ms"], "the VM has a replica")
+    wait_until(lambda: protection()["taken_at_ms"], "the VM has a replica", SECONDS, poll_seconds=1)
     assert [replica["node"] for replica in protection()["copies"]] == [PUBLIC]
     assert f"node {A} has no direct TCP path to node {B}" in protection()["message"]
 
@@ -120,9 +121,19 @@ def test_a_second_run_changes_nothing(cluster: NatLab) -> None:
 
 def test_a_leader_is_elected_after_the_public_node_dies(cluster: NatLab) -> None:
     cluster.cli(A, "cluster", "transfer", PUBLIC)
-    wait_until(lambda: cluster.leader(A) == cluster.leader(B) == PUBLIC, "the public node leads")
+    wait_until(
+        lambda: cluster.leader(A) == cluster.leader(B) == PUBLIC,
+        "the public node leads",
+        SECONDS,
+        poll_seconds=1,
+    )
     cluster.lab("kill", PUBLIC)
-    wait_until(lambda: cluster.leader(A) == cluster.leader(B) in BEHIND_NAT, "another node leads")
+    wait_until(
+        lambda: cluster.leader(A) == cluster.leader(B) in BEHIND_NAT,
+        "another node leads",
+        SECONDS,
+        poll_seconds=1,
+    )
 
     cluster.cli(A, "vm", "create", "later", *SMALL_VM, "--node", B)
     assert "later" in cluster.lab.run_on(B, "virsh list --name")
@@ -136,7 +147,7 @@ def test_the_public_node_rejoins(cluster: NatLab) -> None:
         members = cluster.query(A, "cluster", "status")["members"]
         return all(member["state"] == "ready" for member in members)
 
-    wait_until(are_all_ready, "all members are ready")
+    wait_until(are_all_ready, "all members are ready", SECONDS, poll_seconds=1)
     assert cluster.cli(PUBLIC, "vm", "exec", f"on-{B}", "--", "uname") == "Linux"
     for node in NODES:
         log = cluster.lab.run_on(node, "journalctl -q -o cat -u blixardd")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.system.lab.moves.cluster import until
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.host import Host
 
 BRIDGE = "br0"
@@ -26,7 +26,7 @@ def make_bridge(host: Host) -> None:
         host.path(f"/etc/systemd/network/{name}").write_text(text)
     host.run("networkctl", "reload")
     host.run("networkctl", "reconfigure", "host0")
-    until(lambda: _has_address(host), f"{host.name} has its address on {BRIDGE}")
+    wait_until(lambda: _has_address(host), f"{host.name} has its address on {BRIDGE}")
     with host.path("/etc/blixard/blixard.toml").open("a") as settings:
         settings.write(_SETTINGS)
     host.run("systemctl", "restart", "blixardd")

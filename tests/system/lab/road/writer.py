@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from typing import Self
 
-from tests.system.lab.moves.cluster import TimedOut, until
+from tests.support.waiting import TimedOut, wait_until
 
 PAUSE_SECONDS = 0.05
 REPLY_TIMEOUT_SECONDS = 120.0
@@ -30,7 +30,7 @@ class Writer:
         self.longest = 0.0
 
     def __enter__(self) -> Self:
-        until(self._try_connect, "the guest accepts a connection")
+        wait_until(self._try_connect, "the guest accepts a connection")
         self._thread.start()
         return self
 
@@ -42,7 +42,7 @@ class Writer:
     def wait_for_writes(self, count: int = 3) -> None:
         """Wait for `count` more acknowledgements. Raises the connection's error, if any."""
         wanted = self.acknowledged + count
-        until(
+        wait_until(
             lambda: self.acknowledged >= wanted or self._failure,
             "writes continue",
             REPLY_TIMEOUT_SECONDS,
