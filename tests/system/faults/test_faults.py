@@ -8,10 +8,10 @@ from collections.abc import Iterator
 import pytest
 
 from blixard.model.errors import BlixardError, Code
+from tests.support.waiting import TimedOut
 from tests.system.faults import __main__ as command
 from tests.system.faults import (
     dual_transport,
-    environment,
     image_peers,
     shared_environment,
     volumes,
@@ -92,8 +92,8 @@ def test_command_reports_passed_skipped_and_failed_faults(
 def test_environment_detects_changes_and_wrong_responses(monkeypatch: pytest.MonkeyPatch) -> None:
     with daemon_environment() as env:
         stray = env.daemon.data_dir / "images" / "sha256" / "left-over"
-        monkeypatch.setattr(environment, "TIMEOUT_SECONDS", 0.2)
-        with pytest.raises(CheckFailed, match="left-over"), env.expect_unchanged():
+        monkeypatch.setenv("BLIXARD_TEST_TIMEOUT_SCALE", "0.001")
+        with pytest.raises(TimedOut, match="left-over"), env.expect_unchanged():
             stray.write_text("half-made")
         stray.unlink()
         with pytest.raises(CheckFailed, match="accepted"):
