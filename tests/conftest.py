@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import hashlib
 import os
 import signal
 import sys
@@ -28,15 +27,21 @@ sys.dont_write_bytecode = False
 TEARDOWN_SECONDS = 180
 STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
 """Fixtures that start blixardd, blixard or Ansible, which costs a second or more each time."""
-IN_EVERY_SAMPLE = "tests/packaging/test_constraints.py"
-"""--sample always selects this file, because each Python version has its own pinned packages."""
+
+pytest_plugins = ("tests.support.runner.cpu_time", "tests.support.runner.skips")
 
 
-def pytest_configure() -> None:
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
     # The machine may be busy, so no test depends on absolute time. The number of inputs that a
     # strategy filters out is also random.
     chance = [HealthCheck.too_slow, HealthCheck.filter_too_much]
-    settings.register_profile("blixard", deadline=None, suppress_health_check=chance)
+    profile = settings(deadline=None, suppress_health_check=chance)
+    if (seed := config.getoption("--seed")) is not None:
+        # The seed alone selects the examples, without those that earlier runs have stored.
+        config.option.hypothesis_seed = seed
+        profile = settings(profile, database=None, derandomize=False)
+    settings.register_profile("blixard", profile)
     settings.load_profile("blixard")
     # In-process nodes log as text. Use plain tracebacks: rendering one with all its variables takes
     # a second.
@@ -84,11 +89,9 @@ def pytest_runtest_teardown() -> Generator[None, None, None]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--fast", action="store_true", help="leave out the tests marked slow")
     parser.addoption("--long", action="store_true", help="run the suites marked long too")
-    parser.addoption("--seed", type=int, help="seed of the randomised suites (default: drawn)")
+    parser.addoption("--benchmarks", action="store_true", help="run the tests marked benchmark too")
     parser.addoption(
-        "--sample",
-        metavar="N/TEXT",
-        help="one in N files of tests, chosen by its path and TEXT: the same for the same TEXT",
+        "--seed", type=int, help="seed of Hypothesis and the randomised suites (default: drawn)"
     )
     parser.addoption(
         "--short-cpu-probe",
@@ -103,8 +106,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Skip importing deselected paths, unless they are named on the command line."""
-    if collection_path.match("test_*.py") and not _sampled(collection_path, config):
-        return True
     inside = _places(config, "--inside")
     on_the_way = any(place.is_relative_to(collection_path) for place in inside)
     return None if on_the_way or _placed(collection_path, config) else True
@@ -122,16 +123,6 @@ def _places(config: pytest.Config, option: str) -> list[Path]:
     return [config.rootpath / place for place in config.getoption(option)]
 
 
-def _sampled(path: Path, config: pytest.Config) -> bool:
-    """Return whether --sample selects the file.
-
-    Sampling is by file, because a file's tests share imports and daemons.
-    """
-    share, _, text = (config.getoption("--sample") or "1").partition("/")
-    drawn = hashlib.sha256(f"{text} {os.path.relpath(path, config.rootpath)}".encode()).digest()
-    return int.from_bytes(drawn) % int(share) == 0 or path.match(IN_EVERY_SAMPLE)
-
-
 def pytest_itemcollected(item: pytest.Item) -> None:
     if not STARTING.isdisjoint(getattr(item, "fixturenames", ())):
         item.add_marker(pytest.mark.programs)
@@ -140,7 +131,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     chosen, others = [], []
     for item in items:
-        (chosen if _placed(item.path, config) else others).append(item)
+        is_wanted = config.getoption("--benchmarks") or not item.get_closest_marker("benchmark")
+        (chosen if is_wanted and _placed(item.path, config) else others).append(item)
     if others:
         config.hook.pytest_deselected(items=others)
         items[:] = chosen

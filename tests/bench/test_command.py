@@ -104,7 +104,7 @@ def test_every_benchmark_is_listed_with_a_description() -> None:
     assert all(len(line.split()) > 3 for line in lines)
 
 
-# The other benchmarks take many minutes in total, so they are marked long.
+# The other benchmarks take many minutes in total, so they run only with --benchmarks.
 IN_EVERY_RUN = {"raft_log"}
 # These run only once: they measure bytes, which hardly vary, or they take minutes.
 ONCE = {
@@ -138,7 +138,7 @@ NEEDS = {
 
 
 def benchmark(name: str) -> Any:
-    when = pytest.mark.slow if name in IN_EVERY_RUN else pytest.mark.long
+    when = pytest.mark.slow if name in IN_EVERY_RUN else pytest.mark.benchmark
     return pytest.param(name, marks=[when, *NEEDS.get(name, [])])
 
 

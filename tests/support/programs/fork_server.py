@@ -17,6 +17,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -110,7 +111,7 @@ def _wait_readable(connection: socket.socket, seconds: float) -> bool:
 
 def _serve(connection: socket.socket) -> dict[str, Any]:
     """Fork for each request. Return only in the fork, with its request."""
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    signal.signal(signal.SIGCHLD, _reap_children)
     while True:
         data, fds, _, _ = socket.recv_fds(connection, _REQUEST_BYTES, 4)
         if not data:
@@ -129,6 +130,13 @@ def _serve(connection: socket.socket) -> dict[str, Any]:
         caller.close()
         for file in files:
             os.close(file)
+
+
+def _reap_children(*_: object) -> None:
+    """Ignoring SIGCHLD would also reap the children, but would discard their processor time."""
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
 
 
 def _report_child(pid: int, caller: socket.socket) -> None:
