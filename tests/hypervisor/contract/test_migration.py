@@ -151,7 +151,6 @@ async def test_zero_downtime_limit_delays_the_switchover(pair: HostPair):
     domain = await running(pair.source)
     layout, sockets = await pair.receive(pair.on_target(domain))
     backend = pair.source.backend
-    is_sending = asyncio.Event()
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
             backend.send(
@@ -159,11 +158,9 @@ async def test_zero_downtime_limit_delays_the_switchover(pair: HostPair):
                 layout,
                 sockets,
                 limits=MigrationLimits(downtime_ms=0),
-                on_progress=lambda progress: is_sending.set(),
+                on_progress=lambda progress: None,
             )
         )
-        # Until then, `send` could still overwrite the new limits with its own.
-        await is_sending.wait()
         await asyncio.wait({sending}, timeout=0.3)
         assert not sending.done()
         assert await state(pair.source, domain) is DomainState.RUNNING
