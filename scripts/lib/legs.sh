@@ -6,6 +6,7 @@ readonly RETRIES_MAX=8 # a busy machine does not explain more failures than this
 readonly NEVER_RETRIED='^tests/(consensus|system/(sim|linearizable|conformance))/'
 
 LEG_STATUS=0
+PYTEST_OPTIONS=() # for every suite and retry
 LEGS=()  # "RESULT SECONDS CPU-SECONDS NAME" of each leg that ran
 FLAKY=() # the tests that passed only when they were retried
 
@@ -39,7 +40,7 @@ suite() {
     local venv=$1 cache=$PWD/.cache/pytest/$2 status=0
     shift 2
     rm -rf "$cache"
-    "$venv/bin/pytest" -q --durations=40 -o "cache_dir=$cache" "$@" || status=$?
+    "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" "$@" || status=$?
     if [ "$status" -eq 5 ] && [ -n "$SELECTED" ]; then status=0; fi
     echo "$status" >"$cache.status"
     return "$status"
@@ -57,7 +58,7 @@ retry_failed() {
     for test in "${tests[@]}"; do
         if [[ $test =~ $NEVER_RETRIED ]]; then return; fi
     done
-    leg "retry of $failed of $name" "$venv/bin/pytest" -o "cache_dir=$cache" -m 'long or not long' --last-failed --last-failed-no-failures none -v
+    leg "retry of $failed of $name" "$venv/bin/pytest" "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" -m 'long or not long' --last-failed --last-failed-no-failures none -v
     if [ "$LEG_STATUS" -ne 0 ]; then return; fi
     FLAKY+=("${tests[@]}")
     for index in "${!LEGS[@]}"; do
@@ -72,7 +73,7 @@ show_failed() {
     for line in "${LEGS[@]}"; do
         read -r result _ _ name <<<"$line"
         if [ "$result" = passed ] || [ $# -eq 0 ]; then continue; fi
-        awk -v head="== $name" 'FNR == 1 || /^== / { within = $0 == head } within && !/^[0-9.]+s (call|setup|teardown) /' "$@" |
+        awk -v head="== $name" 'FNR == 1 || /^== / { within = $0 == head } within && !/^[0-9.]+s (cpu|call|setup|teardown) /' "$@" |
             tail -n 60 | cut -c1-300
     done
 }
