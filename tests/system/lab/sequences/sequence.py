@@ -1,0 +1,137 @@
+"""Generates and parses sequences of steps. Pure.
+
+To add an operation, write a subclass of `Step` and list it in `KINDS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from random import Random
+from typing import get_type_hints
+
+from blixard.model.vm import Power
+from tests.system.lab.sequences.model import Model
+from tests.system.lab.sequences.steps import (
+    copies,
+    disks,
+    failures,
+    lifecycle,
+    migrations,
+    snapshots,
+)
+from tests.system.lab.sequences.steps.base import Step
+
+KINDS: tuple[type[Step], ...] = (
+    lifecycle.Create,
+    lifecycle.Start,
+    lifecycle.Pause,
+    lifecycle.Stop,
+    lifecycle.Delete,
+    disks.Write,
+    disks.Grow,
+    disks.Attach,
+    disks.Detach,
+    disks.Move,
+    snapshots.TakeSnapshot,
+    snapshots.Revert,
+    snapshots.DeleteSnapshot,
+    copies.Clone,
+    copies.BackUp,
+    copies.Restore,
+    copies.RestoreInPlace,
+    copies.Replicate,
+    migrations.Migrate,
+    migrations.CancelMigration,
+    migrations.Drain,
+    failures.RestartDaemon,
+    failures.CutPower,
+    failures.FailOver,
+)
+_UNUSED_FACTOR = 30.0
+"""Favors the kinds that have not succeeded yet, so that a short sequence has most kinds."""
+_RACE_FACTOR = 2.5
+"""Favors copying the disks while a change of them is pending."""
+_REFUSAL_FACTOR = 0.2
+
+
+def generate(seed: int, count: int) -> list[Step]:
+    """Return the first steps of a seed's endless sequence."""
+    return list(islice(_random_steps(Random(seed)), count))
+
+
+def advance(model: Model, step: Step) -> None:
+    """Change the model as the step must change the cluster."""
+    if not step.refusal(model):
+        step.apply(model)
+    model.step_count += 1
+
+
+def closing_steps(model: Model) -> Iterator[Step]:
+    """Yield the steps that restore each backup whose data has not been compared yet."""
+    for name, backup in model.backups.items():
+        if not backup.was_restored:
+            yield copies.Restore(f"from-{name}", name)
+            yield lifecycle.Delete(f"from-{name}")
+
+
+def parse(text: str) -> list[Step]:
+    """Parse one step per line, as `str` prints it. A `#` begins a comment.
+
+    :raises ValueError: if a line is not a step.
+    """
+    kinds, steps = {kind.kind(): kind for kind in KINDS}, []
+    for line in text.splitlines():
+        if words := line.partition("#")[0].split():
+            try:
+                kind, fields = kinds[words[0]], (word.split("=") for word in words[1:])
+                types = get_type_hints(kind)
+                steps.append(kind(**{key: types[key](value) for key, value in fields}))
+            except (KeyError, TypeError, ValueError) as error:
+                raise ValueError(f"{line!r} is not a step: {error}") from error
+    return steps
+
+
+def coverage_gaps(steps: Iterable[Step]) -> set[str]:
+    """Return what a sequence lacks to be the short sequence that CI runs.
+
+    Each kind must succeed. A step that copies, moves or recovers disks counts only if the VM has
+    data, and a snapshot only directly after a hot-plug.
+    """
+    model, gaps, previous = Model(), {kind.kind() for kind in KINDS}, None
+    for step in steps:
+        counts = not step.refusal(model)
+        if isinstance(step, snapshots.TakeSnapshot):
+            counts = (
+                isinstance(previous, disks.Attach) and model.vms[step.vm].power is Power.RUNNING
+            )
+        elif step.copies_disks or isinstance(step, disks.Move | failures.FailOver):
+            counts &= any(disk.fills for disk in model.vms[step.vm].disks.values())
+        if counts:
+            gaps.discard(step.kind())
+        previous = None if step.refusal(model) else step
+        advance(model, step)
+    return gaps
+
+
+def _random_steps(random: Random) -> Iterator[Step]:
+    model, unused = Model(), set(KINDS)
+    step = random.choice(list(lifecycle.Create.candidates(model, "", random)))
+    while True:
+        yield step
+        if not step.refusal(model):
+            unused.discard(type(step))
+        advance(model, step)
+        vm = step.vm if step.leaves_work else random.choice(list(model.vms))
+        weights = {}
+        for kind in KINDS:
+            if candidates := list(kind.candidates(model, vm, random)):
+                candidate, weight = random.choice(candidates), kind.weight
+                if candidate.refusal(model):
+                    weight *= _REFUSAL_FACTOR
+                elif kind in unused:
+                    weight *= _UNUSED_FACTOR
+                if step.leaves_work and kind.copies_disks:
+                    weight *= _RACE_FACTOR
+                weights[candidate] = weight
+        (step,) = random.choices(list(weights), list(weights.values()))
