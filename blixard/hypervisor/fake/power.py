@@ -27,7 +27,7 @@ class FakePower(FakeDomains):
 
     async def destroy(self, uuid: str) -> None:
         self._begin_call("destroy", check_uuid(uuid))
-        await self._serial.run(uuid, self._switch_off(uuid, DomainState.STOPPED, "destroyed"))
+        await self._serial.run(uuid, self._switch_off(uuid, DomainState.STOPPED, "powered off"))
 
     async def pause(self, uuid: str) -> None:
         self._begin_call("pause", check_uuid(uuid))
@@ -47,7 +47,7 @@ class FakePower(FakeDomains):
 
     async def force_off_externally(self, uuid: str) -> None:
         """Force the guest off as if that had been done outside Blixard. For simulation."""
-        await self._serial.run(uuid, self._switch_off(uuid, DomainState.STOPPED, "destroyed"))
+        await self._serial.run(uuid, self._switch_off(uuid, DomainState.STOPPED, "powered off"))
 
     async def _start(self, uuid: str) -> None:
         record = self._require_record(uuid)

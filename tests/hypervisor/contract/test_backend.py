@@ -105,7 +105,7 @@ async def test_a_guest_that_ignores_its_power_button_is_destroyed(host: Host, wa
     await host.backend.destroy(domain.uuid)
     observation = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
     assert observation is not None
-    assert observation.reason == "destroyed"
+    assert observation.reason == "powered off"
     assert observation.addresses == ()
 
 

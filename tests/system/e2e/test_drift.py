@@ -145,7 +145,7 @@ def guest(guests: Callable[..., Guest]) -> Guest:
 
 def test_virsh_destroy_and_start(guest: Guest) -> None:
     guest.virsh("destroy")
-    assert guest.wait_for_state(VmState.STOPPED, "destroyed").addresses == ()
+    assert guest.wait_for_state(VmState.STOPPED, "powered off").addresses == ()
     guest.virsh("start")
     guest.wait_for_state(VmState.RUNNING)
 

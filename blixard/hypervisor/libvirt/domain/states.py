@@ -31,7 +31,7 @@ _FAILURE_REASONS = {
 
 _SHUTOFF_REASONS = {
     libvirt.VIR_DOMAIN_SHUTOFF_SHUTDOWN: "shut down",
-    libvirt.VIR_DOMAIN_SHUTOFF_DESTROYED: "destroyed",
+    libvirt.VIR_DOMAIN_SHUTOFF_DESTROYED: "powered off",
     libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED: "migrated",
     libvirt.VIR_DOMAIN_SHUTOFF_SAVED: "saved",
     libvirt.VIR_DOMAIN_SHUTOFF_FROM_SNAPSHOT: "restored from a snapshot",
