@@ -11,6 +11,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
+from blixard.state.indexes.node_load import ZERO_LOAD
 from blixard.state.placement import capacity
 
 LIMIT_FIELDS = frozenset(
@@ -64,13 +65,25 @@ def _overcommit_warnings(state: ClusterState, rules: PlacementRules) -> Iterator
     )
     for name in sorted(state.nodes):
         load = capacity.node_capacity(state, name)
+        indexed = state.loads.get(name, ZERO_LOAD)
         if load.memory_mib > load.most_memory_mib:
+            demand = _describe_demand(load.memory_mib, indexed.reserved_mib, "MiB of memory")
             yield (
-                f"guests use {load.memory_mib} MiB of memory on node {name}, whose capacity is "
-                f"{load.most_memory_mib} MiB: running guests keep running, and {consequence}"
+                f"{demand} on node {name}, whose capacity is {load.most_memory_mib} MiB: running "
+                f"guests keep running, and {consequence}"
             )
         if load.vcpus > load.most_vcpus > 0:
+            demand = _describe_demand(load.vcpus, indexed.reserved_vcpus, "vCPUs")
             yield (
-                f"guests use {load.vcpus} vCPUs on node {name}, whose capacity is "
-                f"{load.most_vcpus}: running guests keep running, and {consequence}"
+                f"{demand} on node {name}, whose capacity is {load.most_vcpus}: running guests "
+                f"keep running, and {consequence}"
             )
+
+
+def _describe_demand(total: int, reserved: int, unit: str) -> str:
+    """Describe a node's load, which includes a reservation for the VMs whose home it is."""
+    parts = (
+        f"guests use {total - reserved} {unit}" if total > reserved else "",
+        f"VMs that are due to return reserve {reserved} {unit}" if reserved else "",
+    )
+    return " and ".join(filter(None, parts))
