@@ -15,6 +15,8 @@ from blixard.model.tenant import named
 
 RECOVERY_LEVEL = 12
 """Feature level that adds failover and the records of old disks."""
+FAILOVER_CLEANUP_LEVEL = 19
+"""Feature level from which a failover records detached volumes, and can finish a deletion."""
 
 
 class RecoveryRecord(Value, frozen=True):
@@ -25,6 +27,8 @@ class RecoveryRecord(Value, frozen=True):
 
     `awaits_takeover` is UNSET for a failover to a replica. For a VM on a shared pool, it is True
     until the new node has taken the disks over, and False afterwards.
+
+    `detached_volumes` maps the name of each volume that a failover had to detach to its UUID.
     """
 
     source: str
@@ -32,6 +36,7 @@ class RecoveryRecord(Value, frozen=True):
     at_ms: int
     copy_at_ms: int
     awaits_takeover: bool | UnsetType = UNSET
+    detached_volumes: dict[str, str] | UnsetType = UNSET
 
 
 class VmRecovery(Value, frozen=True):

@@ -30,7 +30,12 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
-from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
+from blixard.model.vm_recovery import (
+    FAILOVER_CLEANUP_LEVEL,
+    FinishRecovery,
+    RecoverVm,
+    RecoveryRecord,
+)
 from blixard.state import disk_moves as moves
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
@@ -43,7 +48,7 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
-from blixard.state.replication import old_disks
+from blixard.state.replication import detached_volumes, old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, permits
@@ -93,9 +98,17 @@ def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
     return state.vms_by_node.get(node, ())
 
 
+def can_delete_elsewhere(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether a VM that is being deleted may fail over, so that another node deletes it.
+
+    Fencing is still required, because the deletion releases the VM's volumes to other VMs.
+    """
+    return vm.deleting and vm.location.is_shared and state.level >= FAILOVER_CLEANUP_LEVEL
+
+
 def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
     """Return why the VM cannot fail over to any replica now, or '' if it can."""
-    if vm.deleting:
+    if vm.deleting and not (host_is_off and can_delete_elsewhere(state, vm)):
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET and not host_is_off:
         return permits.busy_message(state, vm)
@@ -130,7 +143,7 @@ def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
 
 def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
     """Return the desired state after a failover. A paused guest boots, as its memory is lost."""
-    return Power.STOPPED if stays_off or vm.power is Power.STOPPED else Power.RUNNING
+    return Power.STOPPED if stays_off or vm.deleting or vm.power is Power.STOPPED else Power.RUNNING
 
 
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
@@ -184,7 +197,8 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
     The VMs stay stopped, because removing a node does not confirm that its host is off.
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
-        if not vm.deleting and (sources := failover_sources(state, vm)):
+        may_fail_over = not vm.deleting or can_delete_elsewhere(state, vm)
+        if may_fail_over and (sources := failover_sources(state, vm)):
             state = transfer_to_replica(state, vm, sources[0], Power.STOPPED)
     return state
 
@@ -221,6 +235,7 @@ def record_after_failover(
             at_ms=state.clock_ms,
             copy_at_ms=replica.taken_at_ms,
             awaits_takeover=is_shared or UNSET,
+            detached_volumes=detached_volumes.after_failover(state, vm, spec),
         ),
         power=power,
         power_generation=vm.power_generation + 1,

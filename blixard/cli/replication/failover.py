@@ -42,7 +42,8 @@ async def recover(
         typer.Option(
             "--node",
             metavar="NODE",
-            help="Use the replica on this node. Default: the newest replica.",
+            help="Fail over to this node. Default: the node with the newest replica, or the least "
+            "used node of a shared pool.",
             autocompletion=node_names,
         ),
     ] = "",
@@ -84,14 +85,17 @@ async def recover(
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
-    """Fail over VMs to their replicas on other nodes.
+    """Fail over VMs to other nodes.
 
-    Use this when a VM's host or disk is lost. Replication must have been enabled for the VM
-    beforehand ('blixard vm update NAME --copies 1'). Writes after the last replication are not in
-    the replica. Any disks that remain on the old host are kept: see 'blixard vm old-disk list'.
+    Use this when a VM's host or disk is lost. A VM on a shared pool keeps its disks and loses no
+    data. If such a VM is being deleted, the new node finishes the deletion.
 
-    For a VM without a replica, use 'blixard vm backup restore'. For a VM on a healthy node, use
-    'blixard vm migrate'. See docs/guides/replication.md.
+    Any other VM needs a replica ('blixard vm update NAME --copies 1', beforehand), and loses the
+    writes after the last replication. Any disks that remain on the old host are kept: see 'blixard
+    vm old-disk list'.
+
+    For a VM with neither a shared pool nor a replica, use 'blixard vm backup restore'. For a VM on
+    a healthy node, use 'blixard vm migrate'. See docs/guides/replication.md.
 
     Examples:
         blixard vm recover web1 --dry-run
@@ -117,6 +121,9 @@ async def recover(
         for note in reply.recovery.notes:
             session.print_note(f"{name}: {note}")
         if dry_run or not (reply.changed or reply.vm.status.state is VmState.CREATING):
+            return reply
+        if reply.vm.status.state is VmState.DELETING:
+            await wait_for_vm(session, reply.vm, WaitCondition.ABSENT, wait, wait_timeout)
             return reply
         goal = WaitCondition.RUNNING if reply.recovery.starts else WaitCondition.STOPPED
         vm = await wait_for_vm(session, reply.vm, goal, wait, wait_timeout)
@@ -149,6 +156,9 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     assert vm is not None, "every reply has it"
     if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
+    if vm.status.state is VmState.DELETING:
+        action = "would take" if dry_run else "has taken"
+        return f"{failover.target} {action} over the deletion of {failover.name}"
     age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
     replica = f"its replica of {format_time(failover.copy_at_ms)}"
     if failover.from_pool:

@@ -36,7 +36,7 @@ from blixard.state.network.usage import networks_on
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
-from blixard.state.replication import split_brains
+from blixard.state.replication import detached_volumes, split_brains
 from blixard.state.vm import crashes, disk_damage
 
 _EMPTY = VmSpec()
@@ -58,6 +58,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         report.message,
         crashes.describe(state, record),
         *_pool_messages(record, state),
+        detached_volumes.describe(state, record),
         split_brain,
     )
     reported = VmStatus(

@@ -67,6 +67,7 @@ def is_volatile(record: VmRecord, state: ClusterState) -> bool:
         or spec.placement != _UNCONSTRAINED
         or record.moving is not UNSET
         or pending_crash(record)
+        or (record.recovery and record.recovery.detached_volumes)
         or (state.pools and any(map(describe_move, disks_of(state, record))))
     )
 

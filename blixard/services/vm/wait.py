@@ -17,6 +17,7 @@ from blixard.model.vm import Power, VmState, WaitCondition
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console import LineSearch, watch_directory
 from blixard.services.views import records as views
+from blixard.state.failover import can_delete_elsewhere
 from blixard.state.liveness import unreachable_reason
 
 _W = WaitCondition
@@ -139,10 +140,16 @@ class _Waiter:
             return
         if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):
             return
+        advice = (
+            f". If the host is off, 'blixard vm recover {record.name} --host-is-off' lets another "
+            "node delete the VM"
+            if can_delete_elsewhere(self._node_ctx.state, record)
+            else ""
+        )
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {record.name}: {outage}. The desired state is saved, and will be applied when "
-            "the node is reachable again",
+            f"the node is reachable again{advice}",
             field="node",
         )
 

@@ -16,6 +16,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker
+from blixard.state.replication.detached_volumes import without_reattached
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
 
@@ -128,7 +129,7 @@ def attach_volumes(
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
             state = _put(state, _with_size(volume, disk.size_mib))
-    return state, _with_detaching(old, new)
+    return state, _with_detaching(old, without_reattached(new))
 
 
 def is_reachable_from(state: ClusterState, volume: VolumeRecord, node: str) -> bool:

@@ -98,10 +98,16 @@ def _wait(client, params, result, check_mode):
     recovery = result["recovery"]
     in_progress = result["changed"] or result["vm"]["status"]["state"] == "creating"
     if recovery and in_progress and params["wait"] and not check_mode:
-        result["vm"] = wait_until(client, params, "running" if recovery["starts"] else "stopped")
+        if result["vm"]["status"]["state"] == "deleting":
+            wait_until(client, params, "absent")
+        else:
+            result["vm"] = wait_until(client, params, "running" if recovery["starts"] else "stopped")
 
 
 def _success_message(recovery, check_mode):
+    if recovery.get("from_pool"):
+        action = "would fail over" if check_mode else "failed over"
+        return "{name} {0} to {target}, with its disks on a shared pool".format(action, **recovery)
     seconds = max(recovery["at_ms"] - recovery["copy_at_ms"], 0) // 1000
     text = (
         "{name} would fail over to {target}, from a replica that is"

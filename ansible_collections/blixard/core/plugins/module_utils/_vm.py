@@ -222,11 +222,11 @@ def find(client, name):
 
 
 def wait_until(client, params, condition):
-    """Wait until the VM meets the condition, and return the VM.
+    """Wait until the VM meets the condition. Return the VM, or None if it is absent.
 
     :raises ApiError: after `wait_timeout`.
     """
-    return _wait(client, dict(params, wait_for_console=None), [condition])["vm"]
+    return _wait(client, dict(params, wait_for_console=None), [condition]).get("vm")
 
 
 def _list_by_name(client, name):
