@@ -37,6 +37,7 @@ class Reason(StrEnum):
     NOT_READY = "not_ready"  # the daemon is starting or shutting down
     BAD_CERTIFICATE = "bad_certificate"  # the TLS handshake failed on a certificate
     RELAY_CONFIG = "relay_config"  # a file of `blixard relay` is missing or invalid
+    RELAY_DISCONNECTED = "relay_disconnected"  # no direct path to a node, and no relay connection
     ROLE_REQUIRED = "role_required"  # the caller's role does not include the action
     POLICY_FORBIDS = "policy_forbids"  # a policy forbids the action
     NAME_IN_USE = "name_in_use"  # a VM or volume has that name

@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+RELAY_CERTIFICATE_WARNING_DAYS = 14
+"""When warnings about a relay's certificate begin. certbot has renewed a certificate by then."""
+
 
 class TransportKind(StrEnum):
     """A transport between nodes, as named in the configuration."""
@@ -116,6 +119,8 @@ class RelayConnection(Value, frozen=True):
 
     `configured` is true for a relay in the node's settings, and false for another member's relay.
     `error` is why the node is not connected, or the problem that the relay reports.
+    `certificate_expires_at_ms` is the expiry time of the last trusted certificate that the relay
+    presented; 0 if the node has not connected since the daemon started.
     """
 
     url: str = ""
@@ -123,3 +128,4 @@ class RelayConnection(Value, frozen=True):
     connected: bool = False
     error: str = ""
     round_trip_us: int = 0
+    certificate_expires_at_ms: int = 0

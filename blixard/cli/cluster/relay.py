@@ -38,7 +38,8 @@ async def init(
 
     The certificate comes from a new private CA, so the relay needs no public DNS name. Nodes need
     two of the created files: 'ca.pem' and 'tokens'. If you run the command again, it keeps the
-    existing files, and replaces the certificate only if the names have changed.
+    existing files, and replaces the certificate only if the names have changed or the certificate
+    expires within 30 days.
 
     Examples:
         blixard relay init --name 203.0.113.7
@@ -80,7 +81,10 @@ async def run(
 
     relay = RelayProgram(config)
     if check:
-        session.show_result({"valid": True}, "the configuration is valid")
+        warnings = [warning] if (warning := relay.check_expiry(datetime.now(UTC))) else []
+        if warning:
+            session.print_note(f"blixard: warning: {warning}")
+        session.show_result({"valid": True, "warnings": warnings}, "the configuration is valid")
         return
     logging.configure(relay.config.log_level, relay.config.log_format)
     stop = asyncio.Event()

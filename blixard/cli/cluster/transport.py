@@ -10,6 +10,7 @@ import typer
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
+from blixard.cli.views.records import format_time
 from blixard.model.requests import TransportStatusReply
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.transport import (
@@ -89,13 +90,14 @@ def _link_table(links: Iterable[TransportLink]) -> str:
 
 def _relay_table(relays: Iterable[RelayConnection]) -> str:
     return table(
-        ("RELAY", "NAMED BY", "STATE", "ROUND TRIP", "ERROR"),
+        ("RELAY", "NAMED BY", "STATE", "ROUND TRIP", "CERTIFICATE EXPIRES", "ERROR"),
         (
             (
                 relay.url,
                 "this node" if relay.configured else "another node",
                 "connected" if relay.connected else "not connected",
                 _format_ms(relay.round_trip_us),
+                format_time(relay.certificate_expires_at_ms),
                 relay.error,
             )
             for relay in relays

@@ -157,9 +157,8 @@ async def return_(
         deadline_seconds=deadline or 0,
         dry_run=dry_run,
     )
-    await show_and_follow(
-        session, reply, f"no VM needs to return to {name}", dry_run=dry_run, detach=detach
-    )
+    nothing = f"no VM {'can' if reply.warnings else 'needs to'} return to {name}"
+    await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)
 
 
 async def show_and_follow(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.security.pki import NodeCredentials
 from blixard.transport.paths.endpoint import PathEndpoint
 from blixard.transport.paths.peer import VIRTUAL_PORT, virtual_host
@@ -44,6 +44,12 @@ class PathEngine(QuicEngine):
         # Also fail if `serve` has not opened a port, because the base class would create a real
         # socket for the virtual address.
         if peer is None or not await peer.wait_for_path() or not self._ports:
+            if outage := self._paths.relays.outage:
+                raise BlixardError(
+                    Code.UNAVAILABLE,
+                    f"no direct path works, and no relay is connected: {outage}",
+                    reason=Reason.RELAY_DISCONNECTED,
+                )
             raise BlixardError(Code.UNAVAILABLE, "no direct or relayed path works")
         try:
             return await super().connect(address, alpn=alpn, server_name=server_name)

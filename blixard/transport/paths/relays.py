@@ -96,6 +96,16 @@ class RelayPool:
         """Whether one of this node's own relays is connected."""
         return not self._connected.isdisjoint(self.access.urls)
 
+    @property
+    def outage(self) -> str:
+        """Each relay's URL and problem if no relay is connected, and otherwise ''."""
+        if self._connected:
+            return ""
+        return ", ".join(
+            f"{url} ({client.state.problem or 'still connecting'})"
+            for url, client in self.clients.items()
+        )
+
     def connect(self, peer_relays: Collection[str]) -> None:
         """Connect to this node's relays and the permitted `peer_relays`.
 
@@ -138,8 +148,9 @@ class RelayPool:
                 url=url,
                 configured=url in self.access.urls,
                 connected=client.state.connected,
-                error=client.state.problem,
+                error=client.state.problem or client.certificate_problem,
                 round_trip_us=round((client.rtt_seconds or 0) * 1e6),
+                certificate_expires_at_ms=client.certificate_expires_at_ms,
             )
             for url, client in self.clients.items()
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from blixard.aiokit.tasks import spawn
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.transport.quic.framed_stream import FramedStream
 from blixard.transport.quic.ports import Connection, Engine, PeerAddress
 from blixard.transport.unreachable import NotSent, unavailable
@@ -68,10 +68,12 @@ class ConnectionPool:
             )
         except BlixardError as error:
             message = error.message
-            if error.code is Code.UNAVAILABLE:
+            if error.reason == Reason.RELAY_DISCONNECTED:
+                message = f"cannot reach {self.target}: {message}"
+            elif error.code is Code.UNAVAILABLE:
                 reason = message.removeprefix(f"{self.target}: ")
                 message = unavailable(self.target, reason).message
-            raise NotSent(error.code, message) from error
+            raise NotSent(error.code, message, reason=error.reason) from error
         finally:
             del self._connecting[alpn]
 

@@ -32,6 +32,7 @@ class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     - ``silent_pings``: the relay counts as frozen after this many ping intervals without any frame.
     - ``retry_seconds``: the first delay before reconnecting. The delay doubles up to
     ``retry_seconds_max``.
+    - ``certificate_check_seconds``: how often a connected client verifies the relay's certificate.
     """
 
     connect_seconds: float = 10.0
@@ -39,6 +40,7 @@ class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
     silent_pings: int = 5
     retry_seconds: float = 0.2
     retry_seconds_max: float = 5.0
+    certificate_check_seconds: float = 300.0
     queue_bytes: int = 2 * 1024 * 1024
 
 
@@ -103,6 +105,8 @@ class RelayClient:
         self.state = RelayState()
         self.counters = ClientCounters()
         self.rtt_seconds: float | None = None
+        self.certificate_expires_at_ms = 0
+        self.certificate_problem = ""
         self._url = dial.parse_url(url)
         self._key = key
         self._token = token
@@ -179,7 +183,9 @@ class RelayClient:
             ):
                 self.counters.connections += 1
                 relay_ip = websocket.get_extra_info("peername", ("",))[0]
+                self._record_certificate(dial.certificate_expiry_ms(websocket))
                 self._set_state(RelayState(connected=True, relay_ip=relay_ip))
+                tasks.create_task(self._check_certificates(relay_ip, self._context))
                 tasks.create_task(self._outbox.write_to(websocket))
                 tasks.create_task(self._send_pings())
                 await self._read_frames(websocket)
@@ -187,6 +193,30 @@ class RelayClient:
             return group.exceptions[0]
         except Exception as error:
             return error
+
+    async def _check_certificates(self, relay_ip: str, context: ssl.SSLContext) -> NoReturn:
+        # A connection outlives both the renewal and the expiry of the relay's certificate. Only a
+        # new handshake shows whether the client could reconnect.
+        settings = self._settings
+        while True:
+            await asyncio.sleep(settings.certificate_check_seconds)
+            try:
+                expires_at_ms = await dial.check_certificate(
+                    self._url, relay_ip, context=context, timeout_seconds=settings.connect_seconds
+                )
+            except ssl.SSLCertVerificationError as error:
+                problem = _describe_untrusted(error)
+                if problem != self.certificate_problem:
+                    _log.warning("reconnecting to a relay would fail", relay=self.url, why=problem)
+                self.certificate_problem = problem
+            except OSError:
+                continue  # The pings detect a relay that is down.
+            else:
+                self._record_certificate(expires_at_ms)
+
+    def _record_certificate(self, expires_at_ms: int) -> None:
+        self.certificate_expires_at_ms = expires_at_ms or self.certificate_expires_at_ms
+        self.certificate_problem = ""
 
     async def _send_pings(self) -> NoReturn:
         # Count ping intervals instead of elapsed seconds. Otherwise, after a stall of this process,
@@ -239,8 +269,7 @@ class RelayClient:
     def _describe(self, error: Exception) -> str:
         match error:
             case aiohttp.ClientConnectorCertificateError(certificate_error=cause):
-                reason = getattr(cause, "verify_message", cause)
-                return f"the relay's certificate is not trusted: {reason}"
+                return _describe_untrusted(cause)
             case aiohttp.ClientConnectorError(os_error=socket.gaierror() as cause):
                 return f"cannot resolve {self._url.host}: {cause.strerror}"
             case aiohttp.ClientConnectorError(os_error=cause):
@@ -261,3 +290,7 @@ class RelayClient:
 
     def _log_failure(self, error: BaseException) -> None:
         _log.error("unexpected error in the relay client", relay=self.url, exc_info=error)
+
+
+def _describe_untrusted(error: Exception) -> str:
+    return f"the relay's certificate is not trusted: {getattr(error, 'verify_message', error)}"

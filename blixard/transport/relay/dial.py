@@ -88,6 +88,36 @@ async def connect(
             yield websocket
 
 
+def certificate_expiry_ms(
+    connection: aiohttp.ClientWebSocketResponse | asyncio.BaseTransport,
+) -> int:
+    """Return when the server's certificate expires, as Unix time; 0 if the connection has ended."""
+    certificate = connection.get_extra_info("peercert")
+    return 1000 * ssl.cert_time_to_seconds(certificate["notAfter"]) if certificate else 0
+
+
+async def check_certificate(
+    url: URL, relay_ip: str, *, context: ssl.SSLContext, timeout_seconds: float
+) -> int:
+    """Verify the relay's current certificate with a TLS handshake. Return `certificate_expiry_ms`.
+
+    :raises OSError: on failure. For an untrusted certificate, ``ssl.SSLCertVerificationError``.
+    """
+    assert url.port is not None and url.raw_host is not None
+    async with asyncio.timeout(timeout_seconds):
+        transport, _ = await asyncio.get_running_loop().create_connection(
+            asyncio.Protocol,
+            relay_ip,
+            url.port,
+            ssl=context,
+            server_hostname=url.raw_host.rstrip("."),
+        )
+    try:
+        return certificate_expiry_ms(transport)
+    finally:
+        abort(transport)
+
+
 async def _authenticate(websocket: aiohttp.ClientWebSocketResponse, key: PeerKey) -> None:
     if websocket.protocol is None:
         raise RelayRefusedError("the server supports no known version of the relay protocol")

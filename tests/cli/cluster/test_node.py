@@ -180,6 +180,13 @@ async def test_terminal_shows_a_progress_bar_and_each_migrating_vm(
     os.close(outer)
 
 
+async def test_node_return_says_that_no_vm_can_return(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ReturnVms", r.PlanReply(warnings=("VM web1 stays on node n2: no TCP path",)))
+    result = await run("node", "return", "n1")
+    assert result.out == "no VM can return to n1\n"
+    assert "web1 stays on node n2" in result.err
+
+
 async def test_node_return_migrates_vms_back(run: Run, cluster: ApiNode) -> None:
     result = await run("node", "return", "n1", "--all")
     assert result.out == "no VM needs to return to n1\n"

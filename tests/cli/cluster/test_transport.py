@@ -88,5 +88,5 @@ async def test_status_shows_relays_and_paths(run: Run, cluster: ApiNode) -> None
     cluster.answer("GetTransportStatus", status)
     lines = [" ".join(line.split()) for line in (await run("transport", "status")).out.splitlines()]
     assert f"peer id {status.peer_id}" in lines
-    assert f"{url} this node not connected - cannot connect" in lines
+    assert f"{url} this node not connected - - cannot connect" in lines
     assert lines[-2:] == [f"n2 relay {url} - no - 9 B / 0 B", "n3 none - - - - -"]

@@ -9,9 +9,14 @@ import socket
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from blixard.model.errors import BlixardError
 from blixard.security.peer_id import id_of, new_peer_key
@@ -114,6 +119,71 @@ async def test_a_new_certificate_applies_to_both_listeners(running: Running) -> 
         assert observed == ("127.0.0.1", udp.address[1])
     finally:
         udp.close()
+
+
+def set_expiry(directory: Path, remaining: timedelta) -> int:
+    """Sign the relay's certificate again with another expiry time. Return that time in ms."""
+    old = x509.load_pem_x509_certificate((directory / "cert.pem").read_bytes())
+    now = datetime.now(UTC)
+    new = (
+        x509.CertificateBuilder(
+            old.issuer, old.subject, old.public_key(), 1, extensions=list(old.extensions)
+        )
+        .not_valid_before(now - timedelta(days=90))
+        .not_valid_after(now + remaining)
+        .sign(
+            serialization.load_pem_private_key((directory / "ca.key").read_bytes(), None),
+            hashes.SHA256(),
+        )
+    )
+    (directory / "staged").write_bytes(new.public_bytes(serialization.Encoding.PEM))
+    (directory / "staged").replace(directory / "cert.pem")
+    return int(new.not_valid_after_utc.timestamp()) * 1000
+
+
+async def test_a_connected_client_notices_expiry_and_renewal(running: Running) -> None:
+    directory = running.files.directory
+    client = running.client(settings=replace(QUICK, certificate_check_seconds=0.01))
+    original = running.clients[0].certificate_expires_at_ms
+    await until(lambda: client.state.connected)
+    soon = set_expiry(directory, timedelta(days=3))
+    await until(lambda: client.certificate_expires_at_ms == soon)
+    set_expiry(directory, timedelta(days=-1))
+    await until(lambda: "certificate has expired" in client.certificate_problem)
+
+    written = create_missing(directory, [running.files.address], 443, datetime.now(UTC))
+    assert written == ["key.pem", "cert.pem"]
+    await until(lambda: client.certificate_expires_at_ms == original)
+    assert (client.certificate_problem, client.counters.connections) == ("", 1)
+
+
+async def test_a_running_relay_logs_the_expiry_of_an_unchanged_certificate(
+    running: Running, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expiry = datetime.fromtimestamp(running.clients[0].certificate_expires_at_ms / 1000, UTC)
+    now = expiry - timedelta(days=13)
+    monkeypatch.setattr(program, "datetime", SimpleNamespace(now=lambda _: now))
+    with capture_logs() as logs:
+        await until(lambda: logs)
+        now = expiry + timedelta(seconds=1)
+        await until(lambda: len(logs) > 1)
+    assert [(entry["log_level"], entry["event"]) for entry in logs] == [
+        ("warning", "the certificate expires soon"),
+        ("error", "the certificate has expired"),
+    ]
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize(("days", "code", "text"), [(3, 0, "expires on"), (-1, 1, "expired on")])
+def test_check_reports_expiry_and_init_renews(
+    tmp_path: Path, days: int, code: int, text: str
+) -> None:
+    files, now = RelayProcess(tmp_path), datetime.now(UTC)
+    set_expiry(tmp_path, timedelta(days=days))
+    checked = run_command("relay", "run", "--config", str(files.config_file), "--check")
+    assert (checked.returncode, text in checked.stderr) == (code, True)
+    create_missing(tmp_path, [files.address], 443, now)
+    assert RelayProgram(files.config_file).check_expiry(now) == ""
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ _CA_KEY_FILE = "ca.key"
 _CERT_FILE = "cert.pem"
 _KEY_FILE = "key.pem"
 _METRICS_TOKENS_FILE = "metrics-tokens"
-_CA_RENEWAL = timedelta(days=30)
+_RENEWAL = timedelta(days=30)
 _CONFIG = f"""\
 # The settings are described in docs/operations/relay.md. Paths are relative to this file.
 port = {{port}}
@@ -38,8 +38,8 @@ def create_missing(directory: Path, names: Sequence[str], port: int, now: dateti
     """Create a private CA, a certificate, tokens and a configuration. Return the written files.
 
     Existing files are kept, except for the relay's certificate and key. These two files are
-    replaced if the certificate does not list exactly `names`, or if the key is missing or does not
-    match. Only a certificate from the private CA is ever replaced.
+    replaced if the certificate does not list exactly `names` or expires within 30 days, or if the
+    key is missing or does not match. Only a certificate from the private CA is ever replaced.
 
     :param names: the DNS names and IP addresses at which clients reach the relay.
     :raises BlixardError: INVALID_ARGUMENT for an invalid name; FAILED_PRECONDITION if the
@@ -77,7 +77,7 @@ def _certificate_files(
             directory / _CERT_FILE,
             "'blixard relay init' did not issue this certificate. Move it away to get a new one",
         )
-    if ca is not None and ca.not_valid_after_utc < now + _CA_RENEWAL:
+    if ca is not None and ca.not_valid_after_utc < now + _RENEWAL:
         raise config_error(
             directory / CA_FILE,
             f"the CA expires on {ca.not_valid_after_utc:%Y-%m-%d}. Delete {CA_FILE} and "
@@ -86,7 +86,7 @@ def _certificate_files(
     if current is not None and (directory / _KEY_FILE).exists():
         certified = current.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         has_key = certificates.matches_key(current, _load_key(directory / _KEY_FILE))
-        if has_key and list(certified) == names:
+        if has_key and list(certified) == names and current.not_valid_after_utc >= now + _RENEWAL:
             return files
     if ca is None:
         ca_key = certificates.new_key()

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import ssl
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import structlog
 
 from blixard.model.errors import BlixardError
+from blixard.model.transport import RELAY_CERTIFICATE_WARNING_DAYS
 from blixard.transport.relay.discovery.server import DiscoveryServer
 from blixard.transport.relay.server.config import config_error, load_config
 from blixard.transport.relay.server.files import read_access, read_certificate
@@ -41,6 +42,21 @@ class RelayProgram:
         self._certificate = read_certificate(self.config)
         self._discovery: DiscoveryServer | None = None
         self._problems: list[str] = []
+        self._expiry_message = ""
+
+    def check_expiry(self, now: datetime) -> str:
+        """Return a warning if the certificate expires soon, and otherwise ''.
+
+        :raises BlixardError: FAILED_PRECONDITION if the certificate has expired.
+        """
+        file, not_after = self.config.cert_file, self._certificate.not_after
+        date = f"{not_after:%Y-%m-%d %H:%M} UTC"
+        remedy = "Renew it with its issuer: 'blixard relay init' or your CA"
+        if not_after < now:
+            raise config_error(file, f"the certificate expired on {date}. {remedy}")
+        if not_after < now + timedelta(days=RELAY_CERTIFICATE_WARNING_DAYS):
+            return f"{file}: the certificate expires on {date}. {remedy}"
+        return ""
 
     async def run(self, stop: asyncio.Event) -> None:
         """Serve until `stop` is set.
@@ -70,6 +86,7 @@ class RelayProgram:
             )
             while not await _is_set_within(stop, RELOAD_SECONDS):
                 await self._reload(server)
+                self._log_expiry()
         finally:
             if self._discovery is not None:
                 self._discovery.close()
@@ -110,10 +127,20 @@ class RelayProgram:
     def _report_certificate(self, server: RelayServer) -> None:
         not_after = self._certificate.not_after
         server.metrics.certificate_expiry.set(not_after.timestamp())
-        if not_after < datetime.now(UTC):
-            _log.error("the certificate has expired", not_after=not_after.isoformat())
-        else:
-            _log.info("loaded the certificate", not_after=not_after.isoformat())
+        _log.info("loaded the certificate", not_after=not_after.isoformat())
+        self._log_expiry()
+
+    def _log_expiry(self) -> None:
+        """Log once that the certificate expires soon, and once that it has expired."""
+        try:
+            message = self.check_expiry(datetime.now(UTC))
+            log, event = _log.warning, "the certificate expires soon"
+        except BlixardError as error:
+            message = error.message
+            log, event = _log.error, "the certificate has expired"
+        if message and message != self._expiry_message:
+            log(event, why=message)
+        self._expiry_message = message
 
 
 async def _is_set_within(event: asyncio.Event, seconds: float) -> bool:

@@ -1,7 +1,7 @@
 // How a host reaches the other hosts: directly or through a relay, and over which transports.
 import { useCall } from "../../api/hooks.js";
 import { Badge, Card, Empty, HostLink, Loaded, Table } from "../../components/index.js";
-import { bytes } from "../../lib/format.js";
+import { bytes, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @typedef {{name: string, address: string, links: Schema<"TransportLink">[], path?: Schema<"PeerPath">, lacksTcp: boolean}} Peer */
@@ -69,6 +69,12 @@ const RELAY_COLUMNS = [
         ${relay.connected ? "Connected" : "Disconnected"}
       <//>
       ${relay.error && html`<div class="small muted">${relay.error}</div>`}`,
+  },
+  {
+    id: "certificate",
+    label: "Certificate expires",
+    wide: true,
+    cell: (relay) => (relay.certificate_expires_at_ms ? dateTime(relay.certificate_expires_at_ms) : "–"),
   },
   { id: "round-trip", label: "Round trip", align: "end", cell: (relay) => roundTrip(relay.round_trip_us) },
 ];
