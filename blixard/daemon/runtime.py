@@ -28,6 +28,7 @@ from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
     update_ha_gauges,
+    update_health_gauges,
     update_host_gauges,
     update_leadership_gauges,
     update_replication_gauges,
@@ -44,6 +45,7 @@ from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
+from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
@@ -218,6 +220,14 @@ class NodeRuntime:
             at_once=settings.backup.scheduled_at_once,
             on_failure=on_failure,
         )
+        health_ports = HealthPorts(
+            node=name,
+            state=state,
+            propose=node.propose,
+            data_dir=node.data_dir,
+            on_check=partial(update_health_gauges, node.metrics),
+        )
+        self.health_loop = HealthLoop(health_ports, on_failure=on_failure)
         member_ports = MemberPorts(
             node=name,
             address=peers.address,
@@ -286,6 +296,7 @@ class NodeRuntime:
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
+        self.health_loop.attach(backend, self.vm_loops.disk_errors)
         node_ctx.usage.sample_guests_of(backend)
         scrub = make_scrubber(
             node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all
@@ -302,7 +313,12 @@ class NodeRuntime:
         """
         self.node.not_ready_reason = STOPPING
         async with self._cleanup as stack:
-            for loop in (self._image_loop, self.cluster_loops, self._schedule_loop):
+            for loop in (
+                self._image_loop,
+                self.cluster_loops,
+                self._schedule_loop,
+                self.health_loop,
+            ):
                 stack.push_async_callback(loop.close)
 
     def _guest_ports(self) -> GuestPorts:

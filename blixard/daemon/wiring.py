@@ -110,6 +110,7 @@ class Daemon:
         if not is_witness:
             lease_loop = runtime.start_lease_loop()
             self._stop_first.push_async_callback(release_lease_early, lease_loop)
+            runtime.health_loop.start()
             backend = await self._open_backend(lease_loop)
             await runtime.start_local_loops(backend, self._listeners.address)
         elif await in_thread(partial(joined_as_witness, self._data_dir)):

@@ -30,7 +30,8 @@ class Node(Value, frozen=True):
     """A host that runs blixardd.
 
     `reason` explains why the node accepts no VMs. `silent_since_ms` is when the node became
-    unreachable, or 0 if it is reachable.
+    unreachable, or 0 if it is reachable. `faults` says why the node is unhealthy; an unhealthy
+    node gets no VMs.
     """
 
     name: str = ""
@@ -47,6 +48,7 @@ class Node(Value, frozen=True):
     reason: str = ""
     load: NodeLoad = NodeLoad()
     silent_since_ms: int = 0
+    faults: tuple[str, ...] = ()
 
 
 class Token(Value, frozen=True):

@@ -240,6 +240,11 @@ class NodeMetrics:
             "Guests that this node has restarted after a crash.",
             registry=registry,
         )
+        self.unhealthy = gauge(
+            "blixard_node_unhealthy",
+            "1 while a component of this node (hypervisor or data_disk) has a fault, otherwise 0.",
+            ("component",),
+        )
         self.failed_networks = gauge(
             "blixard_node_failed_networks", "Cluster networks that this node could not update."
         )

@@ -27,6 +27,7 @@ from blixard.model.pool import PoolRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.ha import LeaseRecord
+from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -96,7 +97,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     storage `pools` by name.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
-    `security_groups` holds the security groups by name.
+    `security_groups` holds the security groups by name. `health` holds the reports of the nodes
+    that have a fault.
     """
 
     cluster_id: str = ""
@@ -149,6 +151,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     networks: HashTrieMap[str, NetworkRecord] = HashTrieMap()
     last_network_number: int = 0
     security_groups: HashTrieMap[str, SecurityGroupRecord] = HashTrieMap()
+    health: HashTrieMap[str, NodeHealth] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:

@@ -26,6 +26,7 @@ from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.ha import LeaseRecord
+from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -95,6 +96,7 @@ class Snapshot(Value, frozen=True):
     networks: list[NetworkRecord] | UnsetType = UNSET
     last_network_number: int | UnsetType = UNSET
     security_groups: list[SecurityGroupRecord] | UnsetType = UNSET
+    health: dict[str, NodeHealth] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -167,6 +169,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             last_network_number=state.last_network_number or UNSET,
             security_groups=[state.security_groups[name] for name in sorted(state.security_groups)]
             or UNSET,
+            health=dict(state.health.items()) or UNSET,
         )
     )
 
@@ -262,6 +265,7 @@ def decode(data: bytes) -> ClusterState:
         security_groups=HashTrieMap(
             {group.spec.name: group for group in snapshot.security_groups or ()}
         ),
+        health=HashTrieMap(snapshot.health or {}),
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

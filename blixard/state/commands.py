@@ -21,6 +21,7 @@ from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackup
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
@@ -36,7 +37,7 @@ from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.network import records as networks
 from blixard.state.network import security_groups
-from blixard.state.nodes import clock_skew, enrolments, members, nodes
+from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
 from blixard.state.replication import old_disks, split_brains
@@ -248,6 +249,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
+    ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
     c.PutPlatform: CommandSpec(
         platforms.put,
         "cluster/platform",

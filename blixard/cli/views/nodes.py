@@ -24,7 +24,7 @@ def node_table(nodes: Iterable[Node]) -> str:
                 format_vcpus(node),
                 format_disk(node),
                 node.version,
-                node.reason,
+                _format_reasons(node),
             )
             for node in nodes
         ),
@@ -37,7 +37,7 @@ def node_details(node: Node) -> str:
         (
             ("name", node.name),
             ("state", format_state(node)),
-            ("why", node.reason),
+            ("why", _format_reasons(node)),
             ("silent since", format_time(node.silent_since_ms) if node.silent_since_ms else ""),
             ("vms", str(node.vms)),
             ("memory taken", format_memory(node)),
@@ -55,8 +55,14 @@ def node_details(node: Node) -> str:
 
 
 def format_state(node: Node) -> str:
-    """Format a node's state, and add "silent" if the node is unreachable."""
-    return f"{node.state.value}, silent" if node.silent_since_ms else node.state.value
+    """Format a node's state. Add "silent" if the node is unreachable, or "unhealthy"."""
+    if node.silent_since_ms:
+        return f"{node.state.value}, silent"
+    return f"{node.state.value}, unhealthy" if node.faults else node.state.value
+
+
+def _format_reasons(node: Node) -> str:
+    return "; ".join(filter(None, (node.reason, *node.faults)))
 
 
 def state_line(node: Node) -> str:

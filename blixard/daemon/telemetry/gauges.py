@@ -15,6 +15,7 @@ from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from blixard.model.ha import LeaseState
 from blixard.model.operation import OperationRecord, OperationState
+from blixard.model.replicated.health import NodeHealth
 from blixard.model.schedule import ScheduledVm
 from blixard.observability.metrics import Metrics
 from blixard.reconcile.cluster.clock_skew import Clocks
@@ -98,6 +99,12 @@ async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -
     # Use a thread, because `host_losses` simulates the failure of each host, which involves all
     # VMs.
     metrics.ha.set_losses(await asyncio.to_thread(host_losses, state, now_ms))
+
+
+def update_health_gauges(metrics: Metrics, health: NodeHealth) -> None:
+    """Update the gauges from this node's own check, which works without a quorum."""
+    metrics.node.unhealthy.labels("hypervisor").set(bool(health.hypervisor))
+    metrics.node.unhealthy.labels("data_disk").set(bool(health.data_disk))
 
 
 def update_leadership_gauges(

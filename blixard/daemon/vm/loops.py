@@ -23,6 +23,7 @@ from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
+from blixard.reconcile.host.full_disk_loop import FullDiskLoop
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.pool_loop import PoolLoop
@@ -160,6 +161,8 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
+        self.disk_errors = self._full_disks.disk_errors
         self._pools = PoolLoop(
             ports,
             # The disks of the fake backend never open their base images.
@@ -210,6 +213,7 @@ class VmLoops:
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
+        self._full_disks.start()
         self._replication_source.start()
 
     async def close(self) -> None:
@@ -226,6 +230,7 @@ class VmLoops:
                 self._migrations,
                 self._autostart,
                 self._crash_restarts,
+                self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,
             )

@@ -41,6 +41,7 @@ from blixard.model.image import ImageFormat
 
 __all__ = [
     "ACTIVE_STATES",
+    "NO_SPACE",
     "Accelerator",
     "Backend",
     "Cdrom",
@@ -57,6 +58,9 @@ __all__ = [
     "ProgressCallback",
     "Seed",
 ]
+
+NO_SPACE = "no space left on the host's disk"
+"""The part of `Observation.reason` that identifies a full file system."""
 
 ProgressCallback = Callable[[int, int], Awaitable[bool]]
 """Receives the bytes done and the total. Returning False cancels and undoes the operation."""
@@ -147,6 +151,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     other_accelerator: bool = False
     streaming: bool = False
     has_disk_error: bool = False
+
+    @property
+    def is_out_of_space(self) -> bool:
+        """Whether the guest is paused because the file system of one of its disks is full."""
+        return self.has_disk_error and NO_SPACE in self.reason
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import (
     ACTIVE_STATES,
+    NO_SPACE,
     Accelerator,
     Domain,
     DomainState,
@@ -41,6 +42,7 @@ from blixard.model.host_cpu import HostCpu, HostOffer
 
 MACHINE = "pc-q35-7.2"
 DISK_ERROR_REASON = "vda: I/O error"
+NO_SPACE_REASON = f"vda: {NO_SPACE}"
 FACTS = HostFacts(
     cpus=4,
     memory_mib=8192,
@@ -235,5 +237,5 @@ def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: boo
         leased=leases(booted.nics, networks) if active else {},
         keeps_name=not active and record.domain.overlay.is_streamed,
         streaming=record.domain.overlay.is_streamed,
-        has_disk_error=record.reason == DISK_ERROR_REASON,
+        has_disk_error=record.reason in {DISK_ERROR_REASON, NO_SPACE_REASON},
     )

@@ -202,4 +202,4 @@ def _decision_inputs(state: ClusterState, operation: OperationRecord | None) -> 
         state.vms.get(step.vm) for step in operation.plan.steps if step.state in _UNFINISHED_STATES
     )
     nodes = state.nodes, state.cordons, state.rooms, state.loads, state.placement_rules
-    return (state.operations, state.wrong_clocks, *nodes, *vms)
+    return (state.operations, state.wrong_clocks, state.health, *nodes, *vms)

@@ -26,6 +26,7 @@ from blixard.scheduler.placement.scores import soft_affinity_counts
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.scheduler.vm.update import effective_power
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
 
@@ -192,7 +193,8 @@ def _can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str
 
 
 def _is_eligible_node(state: ClusterState, node: str) -> bool:
-    return node not in state.cordons and not state.nodes[node].silent_since_ms
+    is_down = state.nodes[node].silent_since_ms or unhealthy_reason(state, node)
+    return node not in state.cordons and not is_down
 
 
 def _node_load(state: ClusterState, name: str) -> _NodeLoad:

@@ -18,6 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 
@@ -137,7 +138,10 @@ def placement_objections(
 
     Insufficient capacity is a hard objection only if the operator has configured capacity limits.
     """
-    for why in (cordon_message(state, node), unreachable_reason(state, node)):
+    for why in (
+        cordon_message(state, node),
+        unreachable_reason(state, node) or unhealthy_reason(state, node),
+    ):
         if why:
             yield Objection(why, "on_node")
     if why := missing_labels_error(state, vm, node):

@@ -26,6 +26,7 @@ from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.network.usage import networks_on
+from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import capacity
 
 REPLACE_UNREACHABLE_MS = 600_000
@@ -170,7 +171,12 @@ def _replica_node_blocker(
     lease = state.leases.get(node)
     if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
         return f"the lease of node {node} has expired"
-    if why := path_blocker(state, vm.node, node, "replication") or _start_blocker(state, vm, node):
+    unhealthy = "" if replica else unhealthy_reason(state, node)
+    if (
+        why := unhealthy
+        or path_blocker(state, vm.node, node, "replication")
+        or _start_blocker(state, vm, node)
+    ):
         return why
     if replica is not None and not replica.error.startswith(FULL):
         # Keep an existing replica on a nearly full disk, as long as its updates still fit.

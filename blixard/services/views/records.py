@@ -33,6 +33,7 @@ from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
 from blixard.state.network.usage import networks_on
+from blixard.state.nodes.health import host_faults
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
@@ -338,6 +339,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         reason="" if cordon is None else cordon.reason,
         load=node_capacity(state, record.name),
         silent_since_ms=unreachable_since(state, record.name),
+        faults=tuple(fault.reason for fault in host_faults(state, record.name)),
     )
 
 

@@ -91,7 +91,7 @@ def _node_condition(state: ClusterState, node: str) -> tuple[object, ...]:
 
 
 def _nodes(state: ClusterState) -> tuple[object, ...]:
-    return state.nodes, state.cordons
+    return state.nodes, state.cordons, state.health
 
 
 def _ha(state: ClusterState) -> tuple[object, ...]:

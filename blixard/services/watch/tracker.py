@@ -132,7 +132,7 @@ class Tracker:
         # Always rebuild the rows of cordoned nodes, because their state also depends on their
         # guests and on the running operations.
         due = {*self._references.changed_nodes, *state.cordons}
-        for table in ("nodes", "cordons", "loads", "rooms"):
+        for table in ("nodes", "cordons", "loads", "rooms", "health"):
             due.update(changed_keys(getattr(old, table), getattr(state, table)))
         if state.placement_rules is not old.placement_rules or state.networks is not old.networks:
             due.update(state.nodes)

@@ -118,6 +118,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
     state = replace(
         state,
         wrong_clocks=state.wrong_clocks.discard(body.name),
+        health=state.health.discard(body.name),
         leases=state.leases.discard(body.name),
         bmcs=state.bmcs.discard(body.name),
     )

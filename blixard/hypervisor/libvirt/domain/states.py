@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import libvirt
 
-from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.backend import NO_SPACE, DomainState
 
 _STATES = {
     libvirt.VIR_DOMAIN_RUNNING: DomainState.RUNNING,
@@ -52,7 +52,7 @@ _PAUSE_REASONS = {
 
 _DISK_ERRORS = {
     libvirt.VIR_DOMAIN_DISK_ERROR_UNSPEC: "I/O error",
-    libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE: "no space left on the host's disk",
+    libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE: NO_SPACE,
 }
 
 

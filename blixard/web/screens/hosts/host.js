@@ -63,8 +63,17 @@ export default function Host({ params }) {
     subtitle=${`${count(node.cpus, "CPU")}, ${mib(node.memory_mib)} of memory`}
     tabs=${html`<${Tabs} label="Host" current=${current?.id} tabs=${tabs} />`}>
     ${node.silent_since_ms > 0 && html`<${FailedHostNotice} node=${node} />`}
+    <${Faults} node=${node} />
     <${Maintenance} node=${node} />
     ${current?.view}
+  <//>`;
+}
+
+/** @param {{node: Schema<"Node">}} props */
+function Faults({ node }) {
+  if (node.silent_since_ms > 0 || node.faults.length === 0) return null;
+  return html`<${Notice} tone="warn" title=${`${node.name} is unhealthy`}>
+    The host gets no VMs, because ${node.faults.join(", and ")}.
   <//>`;
 }
 

@@ -13,7 +13,8 @@ export function useMembers() {
 
 /** @param {Schema<"Node">} node */
 export function hostState(node) {
-  return node.silent_since_ms ? "unreachable" : node.state;
+  if (node.silent_since_ms) return "unreachable";
+  return node.faults.length > 0 ? "unhealthy" : node.state;
 }
 
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">}} props */

@@ -1,0 +1,29 @@
+"""The record and the command with which a node reports the health of its host."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+
+
+class NodeHealth(Value, frozen=True):
+    """The faults that a node has found on its host. The default value means that there are none.
+
+    A pool's problems are in the pool's own record.
+
+    :param hypervisor: why the hypervisor cannot be used, or ''.
+    :param data_disk: why the file system of the data directory cannot be written, or ''.
+    :param disk_errors: the sorted UUIDs of the VMs whose guests are paused by a disk error.
+    """
+
+    hypervisor: str = ""
+    data_disk: str = ""
+    disk_errors: tuple[str, ...] = ()
+
+
+HEALTHY = NodeHealth()
+
+
+class ReportHealth(Value, frozen=True, tag="report_health"):
+    """Replaces the health record of the proposing node."""
+
+    health: NodeHealth

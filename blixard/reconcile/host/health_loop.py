@@ -1,0 +1,154 @@
+"""Checks this node's hypervisor and data disk, and reports each change to the cluster.
+
+The loop starts before the daemon has connected to the hypervisor, so that a hypervisor that never
+comes up is reported too. Storage pools are checked by `blixard.reconcile.host.pool_loop`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.wakeup import wait_for_event
+from blixard.hypervisor.contract.backend import Backend
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
+from blixard.model.replicated.health import NodeHealth, ReportHealth
+from blixard.model.replicated.records import Outcome
+from blixard.model.volume import MIB
+from blixard.state.cluster import ClusterState
+from blixard.state.nodes.health import health_of
+
+_log = structlog.get_logger(__name__)
+
+INTERVAL_SECONDS = 5.0
+PROBE_SECONDS = 5.0
+FAILED_PROBES_MAX = 3
+"""The hypervisor is unhealthy after this many failed probes in a row.
+
+A restart of libvirtd takes less time.
+"""
+FULL_MIB = 32
+RECOVERED_MIB = 128
+"""A disk is full below `FULL_MIB` of free space, and stays full until it has `RECOVERED_MIB`."""
+SMALL_DISK_MIB = 2048
+"""Both limits shrink in proportion for a disk below this size."""
+
+HYPERVISOR_DOWN = "libvirtd does not respond"
+DISK_FULL = "the data disk is full"
+_NO_DOMAIN = "00000000-0000-0000-0000-000000000000"
+
+
+def is_full(size_mib: float, free_mib: float, *, was_full: bool) -> bool:
+    """Return whether a file system has too little free space for guests to run."""
+    limit_mib = RECOVERED_MIB if was_full else FULL_MIB
+    return free_mib < limit_mib * min(size_mib / SMALL_DISK_MIB, 1)
+
+
+def data_disk_problem(directory: Path, *, was_full: bool) -> str:
+    """Return why guests cannot write below `directory`, or ''. Blocks."""
+    try:
+        stats = os.statvfs(directory)
+    except OSError as error:
+        return f"the data disk has failed: {error.strerror}"
+    if stats.f_flag & os.ST_RDONLY:
+        return "the data disk is read-only"
+    size_mib, free_mib = (
+        count * stats.f_frsize / MIB for count in (stats.f_blocks, stats.f_bavail)
+    )
+    return DISK_FULL if is_full(size_mib, free_mib, was_full=was_full) else ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class HealthPorts:
+    """The dependencies of `HealthLoop`. `on_check` is called with the result of each check."""
+
+    node: str
+    state: Callable[[], ClusterState]
+    propose: Callable[[Body], Awaitable[Outcome]]
+    data_dir: Path
+    on_check: Callable[[NodeHealth], None]
+
+
+class HealthLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(self, ports: HealthPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._task: asyncio.Task[None] | None = None
+        self._wakeup = asyncio.Event()
+        self._backend: Backend | None = None
+        self._disk_errors: Callable[[], tuple[str, ...]] = tuple
+        self._failed_probes = 0
+
+    def start(self) -> None:
+        """Start the loop. The node must have the cluster state."""
+        self._task = spawn(self._run(), name="health", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop the loop."""
+        await cancel_and_wait(self._task)
+
+    def attach(self, backend: Backend, disk_errors: Callable[[], tuple[str, ...]]) -> None:
+        """Probe an open backend from now on.
+
+        :param disk_errors: returns the value for `NodeHealth.disk_errors`.
+        """
+        self._backend, self._disk_errors = backend, disk_errors
+        self._wakeup.set()
+
+    async def _run(self) -> None:
+        while True:
+            await wait_for_event(self._wakeup, INTERVAL_SECONDS)
+            self._wakeup.clear()
+            health = await self._check()
+            self._ports.on_check(health)
+            try:
+                await self._report(health)
+            except BlixardError as error:
+                _log.info("failed to report the node's health", error=str(error))
+
+    async def _check(self) -> NodeHealth:
+        ports = self._ports
+        recorded = health_of(ports.state(), ports.node)
+        self._failed_probes = 0 if await self._probe_hypervisor() else self._failed_probes + 1
+        # A restart of the daemon resets the count, and must not clear a recorded fault.
+        is_down = self._failed_probes >= (1 if recorded.hypervisor else FAILED_PROBES_MAX)
+        check_disk = partial(data_disk_problem, ports.data_dir, was_full=bool(recorded.data_disk))
+        return NodeHealth(
+            hypervisor=HYPERVISOR_DOWN if is_down else "",
+            data_disk=await in_thread(check_disk),
+            disk_errors=self._disk_errors(),
+        )
+
+    async def _probe_hypervisor(self) -> bool:
+        if self._backend is None:
+            return False
+        try:
+            async with asyncio.timeout(PROBE_SECONDS):
+                # Ask for a domain that does not exist, so that no hung guest can delay the answer.
+                await self._backend.observe(_NO_DOMAIN)
+        except (BlixardError, TimeoutError):
+            return False
+        return True
+
+    async def _report(self, health: NodeHealth) -> None:
+        state, node = self._ports.state(), self._ports.node
+        can_report = state.level >= NODE_HEALTH_LEVEL and node in state.nodes
+        if can_report and health != health_of(state, node):
+            _log.warning(
+                "the node's health has changed",
+                hypervisor=health.hypervisor or "ok",
+                data_disk=health.data_disk or "ok",
+                guests_with_disk_errors=len(health.disk_errors),
+            )
+            await self._ports.propose(ReportHealth(health=health))
