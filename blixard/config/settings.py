@@ -284,8 +284,8 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
         _meta(
             "How live migrations send disks and memory. auto: directly between the QEMU processes "
             "(native TLS) if that is possible and both nodes have QEMU 9.0, and otherwise through "
-            "the tunnel. native: like auto, but this node also sends with native TLS if a QEMU is "
-            "older. tunnel: migrations from and to this node always use the tunnel."
+            "the tunnel. native: the same as auto. tunnel: migrations from and to this node always "
+            "use the tunnel."
         ),
     ] = "auto"
     native_ports: Annotated[
@@ -300,7 +300,7 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
         int,
         _meta(
             "Parallel connections (multifd) for the memory of a live migration with native TLS. "
-            "The lower value of the two nodes applies. Values above 1 need QEMU 9.0 on both nodes.",
+            "The lower value of the two nodes applies.",
             ge=1,
             le=64,
         ),

@@ -114,6 +114,10 @@ class NativeTlsMigrations:
     ) -> tuple[TunnelOffer, NativeOffer]:
         """See `NativeTls`."""
         self.check_ready()
+        if not request.multifd:
+            raise unavailable_error(
+                f"node {source} runs a version of Blixard that may use native TLS without multifd"
+            )
         if operation in self._incoming:
             await self._incoming[operation][1].close()
         attempt = NativeAttempt(self._host)
@@ -210,7 +214,7 @@ class NativeSource:
         self._channels = channels
         self._key = certificates.new_key()
         public_key = migration_certificates.public_key_pem(self._key)
-        self.request = NativeRequest(ports=ports, public_key=public_key)
+        self.request = NativeRequest(ports=ports, public_key=public_key, multifd=True)
 
     async def lock(self) -> None:
         """See `OutgoingAttempt`."""

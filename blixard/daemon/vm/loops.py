@@ -116,7 +116,6 @@ class VmLoops:
                 call_peer=peers.call_peer,
                 tunnels=peers.tunnels,
                 native_tls=peers.native_tls,
-                prefers_native_tls=limits.data_path == "native",
                 on_attempt=node.metrics.migrations.count_attempt,
                 now_ms=node.clocks.now_ms,
                 permits=ports.permits,

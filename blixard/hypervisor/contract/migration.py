@@ -83,7 +83,7 @@ class NativeEndpoint(msgspec.Struct, frozen=True, kw_only=True):
 
     :param address: the IP address on which the target's QEMU listens.
     :param server_name: the name in the target's certificate.
-    :param channels: the number of parallel connections for the memory (multifd); 1 for no multifd.
+    :param channels: the number of multifd connections for the memory. Multifd is always used.
     """
 
     address: str
@@ -220,6 +220,13 @@ class MigrationBackend(Protocol):
 
         If the guest's process hangs, raises `unresponsive_error` instead of returning a reason. An
         offline migration is no alternative then, because the guest cannot be shut down.
+        """
+
+    async def guest_qemu_version(self, uuid: str) -> int | None:
+        """Return the major version of the guest's QEMU process; None if the guest is off.
+
+        After an upgrade of the host, a running guest's version is older than the installed version.
+        Raises `unresponsive_error` if the guest's process hangs.
         """
 
 

@@ -49,10 +49,15 @@ class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NativeRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The source's request: the probed ports, and its public key (PEM) for this attempt."""
+    """The source's request: the probed ports, and its public key (PEM) for this attempt.
+
+    `multifd` promises that the source uses multifd, without which native TLS can crash QEMU.
+    Versions up to 0.13.0 do not always use multifd, and do not send this field.
+    """
 
     ports: PortPair
     public_key: bytes
+    multifd: bool = False
 
 
 class NativeOffer(msgspec.Struct, frozen=True, kw_only=True):

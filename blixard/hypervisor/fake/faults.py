@@ -50,6 +50,7 @@ class Faults(msgspec.Struct, kw_only=True):
         if libvirtd had been killed. FAILED: the guest's process was killed.
     :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
     :param live_migration_blocker: returns why the guest cannot be live-migrated, or "".
+    :param runs_old_qemu: True simulates a guest that was started before the host's QEMU upgrade.
     :param lacks_traffic_control: True simulates a host that cannot limit the guest's network rate.
     """
 
@@ -62,4 +63,5 @@ class Faults(msgspec.Struct, kw_only=True):
     state_after_failed_migration: Callable[[str], DomainState] = _always_running
     loses_checkpoints: Callable[[str], bool] = _no_guest
     live_migration_blocker: Callable[[str], str] = _no_reason
+    runs_old_qemu: Callable[[str], bool] = _no_guest
     lacks_traffic_control: Callable[[str], bool] = _no_guest

@@ -129,6 +129,12 @@ class FakeMigration(FakeDomains):
         self._require_record(uuid)
         return self.faults.live_migration_blocker(uuid)
 
+    async def guest_qemu_version(self, uuid: str) -> int | None:
+        self._begin_call("guest_qemu_version", check_uuid(uuid))
+        if self._require_record(uuid).state not in (DomainState.RUNNING, DomainState.PAUSED):
+            return None
+        return 7 if self.faults.runs_old_qemu(uuid) else 10
+
     async def _receive(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         if (existing := self._records.get(domain.uuid)) is not None:
             if existing.state is DomainState.RUNNING:

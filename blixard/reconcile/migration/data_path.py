@@ -1,6 +1,6 @@
 """Chooses the data path of a migration attempt, and connects the source to the target.
 
-A live migration uses QEMU's native TLS where that is possible and faster. Otherwise the data goes
+A live migration uses QEMU's native TLS where that is possible and safe. Otherwise the data goes
 through a tunnel that Blixard opens between the two nodes. The tunnel is opened in both cases,
 because it also carries the heartbeat between the two nodes.
 """
@@ -27,7 +27,12 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import DataPath, DataPathChoice, OperationRecord
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
-from blixard.scheduler.migration.data_path import channels_blocker, limit_channels, tunnel_reason
+from blixard.scheduler.migration.data_path import (
+    channels_blocker,
+    guest_blocker,
+    limit_channels,
+    tunnel_reason,
+)
 
 
 class Connection(NamedTuple):
@@ -38,15 +43,16 @@ class Connection(NamedTuple):
     native: NativeEndpoint | None
 
 
-async def probe_native(ports: MigrationPorts, target: str) -> OutgoingAttempt:
-    """Check that both nodes and the network between them allow native TLS.
+async def probe_native(ports: MigrationPorts, uuid: str, target: str) -> OutgoingAttempt:
+    """Check that the guest, both nodes and the network between them allow native TLS.
 
     :raises BlixardError: with the reason why the tunnel must be used.
     """
     native = ports.require_native_tls()
     native.check_ready()
     reason = channels_blocker(ports.vms.state(), ports.vms.node, target)
-    if reason and not ports.prefers_native_tls:
+    reason = reason or guest_blocker(await ports.migration_backend.guest_qemu_version(uuid))
+    if reason:
         raise unavailable_error(reason)
     try:
         reply = await ports.call_peer(target, r.ProbeMigrationRequest())
@@ -86,15 +92,13 @@ async def connect(
         raise unavailable_error(f"node {operation.target} offered no certificate for native TLS")
     endpoint = await attempt.start(offer.native, tunnel)
     channels = limit_channels(endpoint.channels, ports.bandwidth_limit(operation))
-    if channels_blocker(ports.vms.state(), operation.source, operation.target):
-        channels = 1
     return Connection(offer, tunnel, replace(endpoint, channels=channels))
 
 
 async def _negotiate_native(
     ports: MigrationPorts, operation: OperationRecord, stack: AsyncExitStack
 ) -> tuple[OutgoingAttempt, TargetOffer]:
-    attempt = await probe_native(ports, operation.target)
+    attempt = await probe_native(ports, operation.vm, operation.target)
     stack.push_async_callback(attempt.close)
     try:
         # An attempt must lock the TLS certificate directory on both hosts. Locking the directories

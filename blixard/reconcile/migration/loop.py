@@ -92,10 +92,10 @@ class MigrationLoop:
         """
         return encode(self._ports.require_native_tls().answer_probe(source))
 
-    async def native_blocker(self, target: str) -> str:
-        """Return why a migration to `target` could not use native TLS now; '' if it could."""
+    async def native_blocker(self, uuid: str, target: str) -> str:
+        """Return why a VM could not migrate to `target` with native TLS now; '' if it could."""
         try:
-            await probe_native(self._ports, target)
+            await probe_native(self._ports, uuid, target)
         except BlixardError as error:
             return error.message
         return ""

@@ -49,8 +49,7 @@ class MigrationPorts:
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down if it is stopped for the
-    migration and restarted on the target. `prefers_native_tls` selects QEMU's own TLS even where
-    Blixard's tunnel between the nodes is faster. `on_attempt` is called with the data path of each
+    migration and restarted on the target. `on_attempt` is called with the data path of each
     outgoing attempt. `now_ms` returns Unix time.
     """
 
@@ -64,7 +63,6 @@ class MigrationPorts:
     stop_timeout_seconds: int = 60
     mib_per_second: int = 0
     native_tls: NativeTls | None = None
-    prefers_native_tls: bool = False
     on_attempt: Callable[[DataPath], None] = lambda _: None
     now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
 

@@ -19,7 +19,8 @@ NATIVE_ATTEMPTS_MAX = 2
 _CHANNELS_SINCE_VERSION = 9
 """The first QEMU version with which Blixard uses parallel connections (multifd).
 
-An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early.
+An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early. Native
+TLS without multifd is unsafe too, so an older QEMU always uses the tunnel.
 """
 _CHANNEL_MIB_PER_SECOND = 256
 """About the rate that one core can send with QEMU's TLS."""
@@ -54,12 +55,24 @@ def limit_channels(channels: int, mib_per_second: int) -> int:
 
 
 def channels_blocker(state: ClusterState, source: str, target: str) -> str:
-    """Return why the memory cannot be sent over parallel connections with native TLS, or ''."""
+    """Return why the QEMU that is installed on the two nodes rules out native TLS, or ''."""
     for name in (source, target):
         node = state.nodes.get(name)
         if node is None or qemu_major_version(node) < _CHANNELS_SINCE_VERSION:
-            return (
-                f"node {name} has no QEMU {_CHANNELS_SINCE_VERSION}.0, and without parallel "
-                "connections native TLS is slower than the tunnel"
-            )
+            return f"node {name} has no QEMU {_CHANNELS_SINCE_VERSION}.0, which native TLS needs"
+    return ""
+
+
+def guest_blocker(qemu_version: int | None) -> str:
+    """Return why the guest's own QEMU process rules out native TLS, or ''.
+
+    :param qemu_version: the major version of the process; None if the guest is off.
+    """
+    if qemu_version is None:
+        return "the guest is not running"
+    if qemu_version < _CHANNELS_SINCE_VERSION:
+        return (
+            f"the guest still runs in QEMU {qemu_version}, and native TLS needs QEMU "
+            f"{_CHANNELS_SINCE_VERSION}.0"
+        )
     return ""

@@ -190,7 +190,7 @@ async def _measure_local_vm(
     )
     if not probe_target:
         return reply
-    reason = await node_ctx.guest_ports().migrations.native_blocker(probe_target)
+    reason = await node_ctx.guest_ports().migrations.native_blocker(vm.uuid, probe_target)
     return replace(reply, why_not_native=reason)
 
 

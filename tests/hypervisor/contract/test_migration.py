@@ -211,7 +211,9 @@ async def test_live_migration_transfers_snapshots(pair: HostPair):
     pair.source.write_disk(domain, b"old")
     await source.snapshot_create(domain.uuid, "off", "")
     pair.source.write_disk(domain, b"new")
+    assert await source.guest_qemu_version(domain.uuid) is None
     await source.start(domain.uuid)
+    assert await source.guest_qemu_version(domain.uuid) >= 7
     await source.snapshot_create(domain.uuid, "on", "")
     snapshots = await source.snapshots(domain.uuid)
     assert not await source.live_migration_blocker(domain.uuid)

@@ -7,9 +7,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from msgspec import UNSET
+from msgspec import UNSET, msgpack
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.native_tls import NativeRequest
 from blixard.hypervisor.host import migration_sockets
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import DataPath, DataPathChoice, OperationRecord, OperationState
@@ -67,9 +68,9 @@ def fallback_reason(operation: OperationRecord) -> str:
 async def test_migrations_in_opposite_directions_both_use_native_tls(
     hosts: Hosts, nodes: dict[str, NativeNode]
 ) -> None:
-    await hosts.vm("web1", node="n1")
+    vm = await hosts.vm("web1", node="n1")
     await hosts.vm("web2", node="n2")
-    assert await hosts["n1"].migration_loop.native_blocker("n2") == ""
+    assert await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2") == ""
     operations = await asyncio.gather(migrate(hosts, "n2"), migrate(hosts, "n1", "web2"))
     assert [(operation.data_path, operation.attempts) for operation in operations] == [
         (NATIVE, UNSET)
@@ -79,23 +80,42 @@ async def test_migrations_in_opposite_directions_both_use_native_tls(
 async def test_host_that_is_not_set_up_uses_the_tunnel_in_both_directions(
     hosts: Hosts, nodes: dict[str, NativeNode]
 ) -> None:
-    await hosts.vm()
+    vm = await hosts.vm()
     nodes["n2"].directory.qemu_conf.write_text("")
-    planned = await hosts["n1"].migration_loop.native_blocker("n2")
+    planned = await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2")
     assert planned.startswith("node n2 is not set up for native TLS: ")
     for target in ("n2", "n1"):
         operation = await migrate(hosts, target)
         assert (fallback_reason(operation), operation.attempts) == (planned, UNSET)
 
 
-async def test_old_qemu_uses_native_tls_only_on_request(hosts: Hosts) -> None:
+async def test_old_qemu_uses_the_tunnel_in_both_directions(hosts: Hosts) -> None:
     await hosts.vm()
     set_qemu_version(hosts, "n2", "7.2.15")
-    assert fallback_reason(await migrate(hosts, "n2")).startswith("node n2 has no QEMU 9.0")
-    await hosts["n2"].stop()
-    hosts["n2"].prefers_native_tls = True
-    await hosts["n2"].start()
+    for target in ("n2", "n1"):
+        assert fallback_reason(await migrate(hosts, target)).startswith("node n2 has no QEMU 9.0")
+
+
+async def test_guest_that_predates_a_qemu_upgrade_uses_the_tunnel_once(hosts: Hosts) -> None:
+    vm = await hosts.vm()
+    hosts["n1"].backend.faults.runs_old_qemu = lambda _: True
+    planned = await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2")
+    assert planned.startswith("the guest still runs in QEMU 7")
+    assert fallback_reason(await migrate(hosts, "n2")) == planned
     assert (await migrate(hosts, "n1")).data_path == NATIVE
+
+
+async def test_target_refuses_native_tls_from_a_source_of_version_0_13(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def encode_as_0_13(request: NativeRequest) -> bytes:
+        return msgpack.encode({"ports": request.ports, "public_key": request.public_key})
+
+    monkeypatch.setattr("blixard.reconcile.migration.data_path.encode", encode_as_0_13)
+    await hosts.vm()
+    operation = await migrate(hosts, "n2")
+    assert fallback_reason(operation).endswith("may use native TLS without multifd")
+    assert operation.attempts is UNSET
 
 
 async def test_last_attempt_uses_the_tunnel_if_native_tls_keeps_failing(

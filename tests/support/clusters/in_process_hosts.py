@@ -208,7 +208,6 @@ class Host:
         self.tunnels = FakeTunnels()
         self.native_tls: tuple[Tunnels, NativeTls] | None = None
         """Native TLS, and the real tunnels that it needs in place of `tunnels`."""
-        self.prefers_native_tls = False
         self.replica_transport = InProcessReplicaTransport(self)
         self.sent: list[tuple[int, bool]] = []
         self.scrub_interval_seconds = 3600.0
@@ -250,7 +249,6 @@ class Host:
             call_peer=self.ask,
             tunnels=tunnels,
             native_tls=native_tls,
-            prefers_native_tls=self.prefers_native_tls,
             permits=self.permits,
             stop_timeout_seconds=self.timeout_seconds,
             cluster_concurrency=self.cluster_concurrency,

@@ -23,6 +23,7 @@ from blixard.hypervisor.contract.migration import (
     unresponsive_error,
 )
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command
 from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
     is_no_domain,
@@ -139,10 +140,10 @@ def data_path_options(
         libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"tcp://{host}:{native.disks_port}",
         libvirt.VIR_MIGRATE_PARAM_LISTEN_ADDRESS: native.address,
         libvirt.VIR_MIGRATE_PARAM_TLS_DESTINATION: native.server_name,
+        libvirt.VIR_MIGRATE_PARAM_PARALLEL_CONNECTIONS: native.channels,
     }
-    if native.channels <= 1:
-        return parameters, libvirt.VIR_MIGRATE_TLS
-    parameters[libvirt.VIR_MIGRATE_PARAM_PARALLEL_CONNECTIONS] = native.channels
+    # Use multifd even for one channel. Otherwise the memory travels on the main connection, which
+    # two threads of QEMU share, and a TLS key update after about 64 GB can crash QEMU.
     return parameters, libvirt.VIR_MIGRATE_TLS | libvirt.VIR_MIGRATE_PARALLEL
 
 
@@ -260,6 +261,12 @@ def live_migration_blocker(connect: Any, /, *, uuid: str, owner: str) -> str:
     if not domain.isActive():
         return ""
     return host_dependency(definition_xml(domain, live=True))
+
+
+def guest_qemu_version(connect: Any, /, *, uuid: str, owner: str) -> int | None:
+    """Return the major version of the guest's QEMU process; None if the guest is off."""
+    domain = require_managed(connect, uuid, owner)
+    return _query_if_present(lambda: int(qmp_command(domain, "query-version")["qemu"]["major"]))
 
 
 def check_not_running(connect: Any, /, *, uuid: str, owner: str) -> None:

@@ -99,6 +99,13 @@ class OutgoingMigrations:
         await self._check_responsive(uuid)
         return await self._client.guest_pool.call(f"inspect domain {uuid}", query)
 
+    async def guest_qemu_version(self, uuid: str) -> int | None:
+        query = partial(
+            migration.guest_qemu_version, uuid=check_uuid(uuid), owner=self._client.owner
+        )
+        await self._check_responsive(uuid)
+        return await self._client.guest_pool.call(f"read the QEMU version of domain {uuid}", query)
+
     async def export_snapshots(self, uuid: str) -> bytes:
         metadata = await self._call("list the snapshots", check_uuid(uuid), snapshots.read_metadata)
         return msgspec.msgpack.encode(metadata)
