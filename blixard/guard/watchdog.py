@@ -9,15 +9,23 @@ close the device.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import struct
 from contextlib import suppress
 from typing import Protocol
 
+ALARM_ONLY = "the device only raises an alarm, and does not reset the host"
+
+_WDIOC_GETSUPPORT = 0x80285700
 _WDIOC_SETTIMEOUT = 0xC0045706
 _WDIOC_GETTIMEOUT = 0x80045707
+_WDIOC_SETPRETIMEOUT = 0xC0045708
+_WDIOF_ALARMONLY = 0x0400
 _INT = struct.Struct("i")
+_INFO = struct.Struct("I36x")
+"""``struct watchdog_info``, of which only the option flags are read."""
 
 
 class DescriptorStore(Protocol):
@@ -52,12 +60,22 @@ class WatchdogDevice:
     def set_timeout(self, seconds: int) -> None:
         """Request a timeout. A device may round the value, or keep a fixed timeout."""
         assert self._descriptor is not None
+        # Turn off the pretimeout, if the device has that feature. HPE's driver would otherwise
+        # panic the kernel 9 s before the timeout and stop the timer, so the host would stay down.
+        with suppress(OSError):
+            fcntl.ioctl(self._descriptor, _WDIOC_SETPRETIMEOUT, _INT.pack(0))
         with suppress(OSError):
             fcntl.ioctl(self._descriptor, _WDIOC_SETTIMEOUT, _INT.pack(seconds))
 
     def read_timeout(self) -> int:
-        """Return the timeout that the device really uses, in seconds."""
+        """Return the seconds after which the device really resets the host.
+
+        Fails for a device that never resets the host, such as the watchdog of Intel AMT.
+        """
         assert self._descriptor is not None
+        (options,) = _INFO.unpack(fcntl.ioctl(self._descriptor, _WDIOC_GETSUPPORT, _INFO.pack(0)))
+        if options & _WDIOF_ALARMONLY:
+            raise OSError(errno.ENOTSUP, ALARM_ONLY)
         reply = fcntl.ioctl(self._descriptor, _WDIOC_GETTIMEOUT, _INT.pack(0))
         return int(_INT.unpack(reply)[0])
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from blixard.cli.doctor.facts import Facts, Finding, GuardFacts, Level
 from blixard.guard.files import GuardFiles, boottime
+from blixard.guard.watchdog import ALARM_ONLY
 from blixard.model.ha import HaMode
 
 if TYPE_CHECKING:
@@ -74,7 +75,15 @@ def check_guard(facts: Facts) -> Iterator[Finding]:
         )
     else:
         yield Finding(check="guard", level=Level.OK, message="blixard-guard is running")
-    if status.error and guard.has_device:
+    if status.error.endswith(ALARM_ONLY):
+        yield Finding(
+            check="watchdog",
+            level=Level.WARN,
+            message=status.error,
+            remedy="set ha.watchdog to another device of /sys/class/watchdog, or blacklist the "
+            "driver (usually mei_wdt) and reboot",
+        )
+    elif status.error and guard.has_device:
         yield Finding(
             check="watchdog",
             level=Level.WARN,

@@ -11,6 +11,7 @@ mistake in that file would keep the guard from restarting, and the watchdog woul
 from __future__ import annotations
 
 import argparse
+import ctypes
 import fcntl
 import logging
 import os
@@ -33,6 +34,8 @@ STOP_SECONDS = 10.0
 """How long a stopping guard waits for blixardd to disarm the VMs, or for killed VMs to exit."""
 
 _STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT}
+_MCL_CURRENT = 1
+_MCL_ONFAULT = 4
 
 
 class _JournalFormatter(logging.Formatter):
@@ -73,6 +76,7 @@ def main() -> None:
         boottime,
     )
     guard.check()
+    _lock_memory()
     notify(READY)
     while signal.sigtimedwait(_STOP_SIGNALS, CHECK_SECONDS) is None:
         guard.check()
@@ -122,6 +126,16 @@ def _configure_logging() -> None:
         os.set_blocking(sys.stderr.fileno(), False)
         logging.raiseExceptions = False
     logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[handler])
+
+
+def _lock_memory() -> None:
+    """Keep the guard's code in memory, so that feeding the watchdog never waits for a disk.
+
+    Later allocations are not locked, because they would fail at RLIMIT_MEMLOCK. The unit's
+    MemorySwapMax= keeps those in memory.
+    """
+    if ctypes.CDLL(None, use_errno=True).mlockall(_MCL_CURRENT | _MCL_ONFAULT):
+        _log.warning("cannot lock the guard's memory: %s", os.strerror(ctypes.get_errno()))
 
 
 def _lock_directory(directory: Path) -> None:

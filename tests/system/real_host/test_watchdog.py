@@ -93,6 +93,8 @@ def test_frozen_guest_keeps_its_memory_and_the_host_stays_up(
     assert guarded.survives(2 * WATCHDOG_SECONDS)
     assert "T" not in guarded.thread_states()
     assert guarded.run("systemctl show --value -p NFileDescriptorStore blixard-guard") == "1"
+    pid = guarded.run("systemctl show --value -p MainPID blixard-guard")
+    assert int(guarded.run(f"grep VmLck /proc/{pid}/status").split()[1]) > 0
 
     guarded.give_lease(0)
     assert guarded.thread_states() == {"T"}
