@@ -1,4 +1,28 @@
 ---
+# A node that has just restarted may still be reconnecting. After the last attempt the restart
+# proceeds, because it may be what repairs the cluster.
+- name: Wait until the quorum does not depend on this node
+  ansible.builtin.command:
+    argv: [blixard, cluster, status, --output, json]
+  register: blixard_quorum
+  changed_when: false
+  failed_when: false
+  check_mode: false
+  until: >-
+    not blixard_quorum_needs_node | bool or ansible_check_mode
+    or blixard_quorum.attempts | default(1) >= blixard_quorum_attempts | int
+  retries: "{{ blixard_quorum_attempts }}"
+  delay: 1
+
+- name: Warn that the restart interrupts the quorum
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: the cluster has no quorum while {{ blixard_member }} restarts, because these voters are unreachable:
+      {{ blixard_unreachable_voters | join(', ') }}.
+      Guests with high availability are fenced if the interruption outlasts their node's lease.
+  changed_when: true # shows the message even if Ansible hides unchanged tasks
+  when: blixard_quorum_needs_node | bool
+
 - name: Restart the guard
   ansible.builtin.systemd_service:
     name: blixard-guard.service

@@ -100,9 +100,5 @@
   changed_when: false
   check_mode: false
 
-- name: Restart the daemons one host at a time
-  ansible.builtin.include_tasks: restart.yml
-  loop: "{{ blixard_outdated }}"
-  loop_control:
-    loop_var: blixard_turn
-  when: blixard_turn == inventory_hostname
+- name: Restart the outdated daemons
+  ansible.builtin.import_tasks: restart_order.yml

@@ -110,6 +110,23 @@ blixard_outdated: >-
   {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, ['blixard_newer', 'stdout']))
      | selectattr('1') | map('first') }}
 
+blixard_is_cut_off: >-
+  {{ blixard_contact.rc != 0 or not (blixard_contact.stdout | from_json).leader | default('')
+     or blixard_member in (blixard_contact.stdout | from_json).members
+                          | selectattr('state', 'eq', 'unreachable') | map(attribute='name') }}
+
+# Whether unreachable voters have left a bare majority that includes this node.
+blixard_quorum_needs_node: >-
+  {{ blixard_unreachable_voters | length > 0
+     and blixard_member in blixard_quorum_voters | map(attribute='name') | reject('in', blixard_unreachable_voters)
+     and blixard_quorum_voters | length - blixard_unreachable_voters | length
+         == blixard_quorum_voters | length // 2 + 1 }}
+blixard_quorum_voters: >-
+  {{ (blixard_quorum.stdout | from_json).members | selectattr('votes') | list if blixard_quorum.rc == 0 else [] }}
+blixard_unreachable_voters: >-
+  {{ blixard_quorum_voters | selectattr('state', 'eq', 'unreachable') | map(attribute='name') | list }}
+blixard_quorum_attempts: 20
+
 # Packaging files from the wheel, and their destinations.
 blixard_host_files:
   systemd/blixardd.service: /etc/systemd/system/blixardd.service
