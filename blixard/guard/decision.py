@@ -14,6 +14,13 @@ from typing import NamedTuple
 
 from blixard.guard.messages import Instructions
 
+UNIDENTIFIED = "unidentified"
+"""Stands for the UUID of an exiting QEMU process that has already lost its command line.
+
+Such a process was killed before the guard first saw it, for example by a forced stop. It can hang
+on a shared pool with writes in flight, and may belong to any guest.
+"""
+
 
 class ProcessState(Enum):
     """Whether a guest's process can execute guest code."""
@@ -47,6 +54,12 @@ def forbidden_guests(instructions: Instructions, now: float) -> frozenset[str]:
     return instructions.lost | instructions.guarded
 
 
+def guests_to_find(instructions: Instructions, now: float) -> frozenset[str]:
+    """Return the forbidden guests, and `UNIDENTIFIED` if one of them is on a shared pool."""
+    forbidden = forbidden_guests(instructions, now)
+    return forbidden | {UNIDENTIFIED} if forbidden & instructions.shared else forbidden
+
+
 def guests_to_kill(instructions: Instructions, forbidden: frozenset[str]) -> frozenset[str]:
     """Return the lost guests, and the forbidden guests that have disks on a shared pool."""
     return instructions.lost | (instructions.shared & forbidden)
@@ -76,16 +89,19 @@ def decide(
 ) -> Decision:
     """Return the guard's next actions.
 
-    :param processes: the state of each forbidden guest that has a process, by UUID.
+    :param processes: the state of each of `guests_to_find` that has a process, by UUID.
     :param frozen: `Decision.frozen` of the previous call.
     """
     forbidden = forbidden_guests(instructions, now)
     running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
     kill = guests_to_kill(instructions, forbidden).intersection(processes)
+    unfenced = unfenced_guests(instructions, running, kill)
+    if UNIDENTIFIED in processes:
+        unfenced |= forbidden & instructions.shared
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,
         kill=kill,
-        feed=may_feed(instructions, unfenced_guests(instructions, running, kill), now),
+        feed=may_feed(instructions, unfenced, now),
         frozen=forbidden,
     )

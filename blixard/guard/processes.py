@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from blixard.guard.decision import ProcessState
+from blixard.guard.decision import UNIDENTIFIED, ProcessState
 
 _PROC = Path("/proc")
 _QEMU_NAMES = (b"qemu", b"kvm")
@@ -43,7 +43,7 @@ class QemuProcesses:
         self._known: dict[tuple[int, int], str] = {}
 
     def find(self, uuids: Collection[str]) -> list[GuestProcess]:
-        """Return the processes of the given guests.
+        """Return the processes of the given guests, which may include `UNIDENTIFIED`.
 
         :raises OSError: if a process exists but cannot be examined.
         """
@@ -57,7 +57,8 @@ class QemuProcesses:
                 # A killed process loses its command line at once, but one of its threads may stay
                 # blocked in a write. The process counts as alive until all threads have exited, so
                 # fall back to the UUID from the previous scan.
-                uuid = _guest_uuid(pid) or self._known.get((pid, stat.start_time), "")
+                if (uuid := _guest_uuid(pid)) == UNIDENTIFIED:
+                    uuid = self._known.get((pid, stat.start_time)) or UNIDENTIFIED
                 if uuid in uuids and (states := set(_thread_states(pid)) - _EXITED):
                     known[pid, stat.start_time] = uuid
                     found.append(GuestProcess(uuid, pid, stat.start_time, combined_state(states)))
@@ -114,8 +115,10 @@ def _read_stat(directory: Path) -> _Stat:
 
 
 def _guest_uuid(pid: int) -> str:
-    """Return the value of QEMU's option ``-uuid``, or ''."""
+    """Return the value of QEMU's option ``-uuid``; '' without that option, or `UNIDENTIFIED`."""
     arguments = (_PROC / str(pid) / "cmdline").read_bytes().split(b"\0")
+    if not any(arguments):
+        return UNIDENTIFIED
     try:
         return arguments[arguments.index(b"-uuid") + 1].decode("ascii", "replace")
     except (ValueError, IndexError):

@@ -11,7 +11,7 @@ import signal
 from collections.abc import Callable, Collection, Iterable
 from typing import Protocol
 
-from blixard.guard.decision import ProcessState, decide, forbidden_guests, lease_holds
+from blixard.guard.decision import ProcessState, decide, guests_to_find, lease_holds
 from blixard.guard.files import GuardFiles
 from blixard.guard.messages import Instructions, Status, WatchdogRequest
 from blixard.guard.processes import GuestProcess
@@ -71,7 +71,7 @@ class Guard:
         """Read the instructions, signal the guests, feed the watchdog and write the status."""
         self._read_instructions()
         instructions, before, now = self.instructions, self.status, self._clock()
-        relevant = forbidden_guests(instructions, now) | before.frozen
+        relevant = guests_to_find(instructions, now) | before.frozen
         try:
             processes = self._processes.find(relevant) if relevant else []
         except OSError as error:
