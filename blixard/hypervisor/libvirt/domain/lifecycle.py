@@ -32,7 +32,7 @@ from blixard.hypervisor.libvirt.domain.lookup import (
 )
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.observe import disk_size
-from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu, update_io_mode
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
@@ -111,7 +111,9 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         check_former_networks(nics, definition.nics, networks)
         prepare(connect, nics, networks, owner, definition.addresses)
         check_volumes(domain)
-        give_to_qemu(connect, paths=_disk_paths(domain))
+        if shared := list(filter(is_shared, _disk_paths(domain))):
+            give_to_qemu(connect, paths=shared)
+            update_io_mode(connect, domain)
         with translate_firmware_errors():
             _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))
 

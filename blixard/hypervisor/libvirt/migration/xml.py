@@ -18,6 +18,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     DRIVERS,
     disk_paths,
     is_volume,
+    set_io_mode,
     target,
     volume_name,
 )
@@ -219,6 +220,7 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
     driver = disk.find("driver")
     if driver is not None and "cache" in driver.attrib:
         driver.set("cache", (CacheMode.NONE if layout.direct_io else CacheMode.WRITEBACK).value)
+        set_io_mode(disk)
 
 
 def _relocate_base(disk: Element, layout: TargetLayout) -> None:

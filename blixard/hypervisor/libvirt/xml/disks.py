@@ -42,6 +42,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
         discard="unmap",
     )
     element.append(source_element(disk.path))
+    set_io_mode(element)
     SubElement(element, "backingStore")
     set_disk_target(element, target, bus)
     if disk.read_only:
@@ -61,6 +62,25 @@ def source_element(path: str) -> Element:
     if is_shared(path):
         SubElement(source, "seclabel", model="dac", relabel="no")
     return source
+
+
+def set_io_mode(disk: Element) -> bool:
+    """Select native AIO for a disk in a shared pool. Return whether the element has changed.
+
+    With native AIO, a killed QEMU keeps its image lock until its writes have ended, so an NFS 4
+    client discards those writes if the lock is lost. With QEMU's default, a thread pool, the client
+    sends them even after another host has taken the image over.
+    """
+    driver, source = disk.find("driver"), disk.find("source")
+    if driver is None or source is None:
+        return False
+    before = driver.get("io")
+    if driver.get("cache") != "none":
+        if before == "native":  # QEMU refuses native AIO without O_DIRECT.
+            del driver.attrib["io"]
+    elif is_shared(source.get("file", "")):
+        driver.set("io", "native")
+    return driver.get("io") != before
 
 
 def disk_paths(root: Element) -> list[str]:

@@ -25,7 +25,7 @@ from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
-from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
+from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives, set_io_mode
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
 from blixard.hypervisor.libvirt.xml.metadata import (
@@ -293,6 +293,7 @@ def _add_overlay(devices: Element, domain: Domain, cache: CacheMode) -> None:
         discard="unmap",
     )
     root_disk.add_sources(disk, domain)
+    set_io_mode(disk)
     hardware_xml.set_disk_target(disk, ROOT_DISK, domain.disk_bus)
     SubElement(disk, "boot", order="1")
 
