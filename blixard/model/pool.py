@@ -5,6 +5,11 @@ The empty pool name means the node's data directory. Callers may also write it a
 
 from __future__ import annotations
 
+import zlib
+from enum import StrEnum
+
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 DEFAULT_POOL = "default"
@@ -50,18 +55,85 @@ class PoolSpec(Value, frozen=True):
         return self.tenant in {"", tenant}
 
 
+class PoolFencing(StrEnum):
+    """Whether a node's mount of a pool is safe for automatic failover. NONE is for local pools."""
+
+    NONE = "none"
+    UNVERIFIED = "unverified"
+    SAFE = "safe"
+    UNSAFE = "unsafe"
+
+
+class PoolMount(Value, frozen=True):
+    """The mount that holds a pool on one node.
+
+    :param file_system: the type, as the kernel names it.
+    :param options: the file system's options, without addresses, paths and credentials.
+    :param recovers_lost_locks: whether the NFS client's parameter ``recover_lost_locks`` is on.
+    """
+
+    file_system: str = ""
+    options: tuple[str, ...] = ()
+    recovers_lost_locks: bool = False
+
+    @property
+    def is_nfs(self) -> bool:
+        """Whether the file system is any version of NFS."""
+        return self.file_system in {"nfs", "nfs4"}
+
+    @property
+    def is_nfs4(self) -> bool:
+        """Whether the file system is NFS 4.0 or later."""
+        return self.is_nfs and any(option.startswith("vers=4") for option in self.options)
+
+    @property
+    def is_cephfs(self) -> bool:
+        """Whether the file system is CephFS, with the kernel's client or with ceph-fuse."""
+        return self.file_system in {"ceph", "fuse.ceph-fuse"}
+
+    @property
+    def fingerprint(self) -> int:
+        """A checksum of all fields, which ties the result of a lock test to this mount."""
+        fields = (self.file_system, *self.options, str(self.recovers_lost_locks))
+        return zlib.crc32(",".join(fields).encode())
+
+
+class LockAnswer(Value, frozen=True):
+    """Whether a node saw another node's lock. `mount` is the observer's mount fingerprint."""
+
+    challenge: int
+    mount: int
+    is_visible: bool = False
+
+
+class FencingReport(Value, frozen=True):
+    """A node's mount, and its part in the lock tests of `blixard.reconcile.pools.lock_tester`.
+
+    :param challenge: the offset of the byte that this node has locked for a test, or 0.
+    :param answers: whether this node saw the latest lock of each other node.
+    :param results: whether each other node saw this node's lock in the latest completed test.
+    """
+
+    mount: PoolMount
+    challenge: int = 0
+    answers: dict[str, LockAnswer] = {}
+    results: dict[str, LockAnswer] = {}
+
+
 class PoolReport(Value, frozen=True):
     """What a node has found in a pool.
 
     `token` names a marker file that the node has created in the pool; '' until the node has done
     so. Other nodes look for this token file to verify that they see the same file system. `problem`
-    says why the node cannot use the pool now.
+    says why the node cannot use the pool now. `fencing` is set from POOL_FENCING_LEVEL on, and
+    keeps its last value while there is a problem.
     """
 
     token: str = ""
     problem: str = ""
     size_mib: int = 0
     free_mib: int = 0
+    fencing: FencingReport | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):
@@ -80,12 +152,21 @@ class PoolRecord(Value, frozen=True):
 
 
 class PoolNode(Value, frozen=True):
-    """A pool's state on one node. `problem` is empty if the node can use the pool."""
+    """A pool's state on one node. `problem` is empty if the node can use the pool.
+
+    `fencing_reason` has the cause and the remedy if `fencing` is UNSAFE or UNVERIFIED. `advice` is
+    a recommendation for the mount that does not affect its safety.
+    """
 
     node: str = ""
     problem: str = ""
     size_mib: int = 0
     free_mib: int = 0
+    file_system: str = ""
+    mount_options: tuple[str, ...] = ()
+    fencing: PoolFencing = PoolFencing.NONE
+    fencing_reason: str = ""
+    advice: str = ""
 
 
 class Pool(Value, frozen=True):

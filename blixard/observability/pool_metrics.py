@@ -7,7 +7,7 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from blixard.model.pool import PoolReport
+from blixard.model.pool import PoolFencing, PoolReport
 from blixard.model.volume import MIB
 
 
@@ -21,15 +21,42 @@ class PoolMetrics:
         )
         self._size = gauge("blixard_pool_size_bytes", "Size of a storage pool's file system.")
         self._free = gauge("blixard_pool_free_bytes", "Free space in a storage pool's file system.")
+        self._safe = gauge(
+            "blixard_pool_fencing_safe",
+            "1 if this node's mount of a shared pool is safe for failover, and 0 otherwise.",
+        )
+        self._mount = Gauge(
+            "blixard_pool_mount_info",
+            "Always 1. The labels describe this node's mount of a storage pool.",
+            labelnames=("pool", "file_system", "options", "fencing"),
+            registry=registry,
+        )
+        self._mount_labels: dict[str, tuple[str, ...]] = {}
 
-    def update(self, pool: str, report: PoolReport, *, is_usable: bool) -> None:
+    def update(
+        self, pool: str, report: PoolReport, fencing: PoolFencing, *, is_usable: bool
+    ) -> None:
         """Record the result of examining a pool."""
         self._available.labels(pool).set(is_usable)
         self._size.labels(pool).set(report.size_mib * MIB)
         self._free.labels(pool).set(report.free_mib * MIB)
+        if fencing is not PoolFencing.NONE:
+            self._safe.labels(pool).set(fencing is PoolFencing.SAFE)
+        if report.fencing:
+            mount = report.fencing.mount
+            labels = (pool, mount.file_system, ",".join(mount.options), fencing.value)
+            if labels != self._mount_labels.get(pool):
+                self._forget_mount(pool)
+                self._mount_labels[pool] = labels
+                self._mount.labels(*labels).set(1)
 
     def forget(self, pool: str) -> None:
         """Remove the series of a pool that this node no longer has."""
-        for gauge in (self._available, self._size, self._free):
+        for gauge in (self._available, self._size, self._free, self._safe):
             with suppress(KeyError):
                 gauge.remove(pool)
+        self._forget_mount(pool)
+
+    def _forget_mount(self, pool: str) -> None:
+        if labels := self._mount_labels.pop(pool, None):
+            self._mount.remove(*labels)

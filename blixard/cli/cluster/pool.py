@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import typer
@@ -12,7 +13,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.cli.base.values import mapping, size_mib
 from blixard.model.errors import invalid
-from blixard.model.pool import Pool, PoolNode, PoolSpec
+from blixard.model.pool import Pool, PoolFencing, PoolNode, PoolSpec
 from blixard.model.syntax.sizes import format_bytes, format_mib
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the pool.")]
@@ -116,7 +117,7 @@ async def delete(session: Session, name: Name) -> None:
 
 @command("pool show")
 async def show(session: Session, name: Name) -> None:
-    """Show a storage pool and its state on each node.
+    """Show a storage pool, with its state, its mount and its fencing on each node.
 
     Examples:
         blixard pool show nas
@@ -133,7 +134,7 @@ async def list_(session: Session) -> None:
         blixard pool list
     """
     pools = await session.client.pools()
-    headers = ("NAME", "KIND", "PATH", "AVAILABLE ON", "DISKS")
+    headers = ("NAME", "KIND", "PATH", "AVAILABLE ON", "DISKS", "FENCING")
     session.show_list(
         pools, [pool.spec.name for pool in pools], lambda: table(headers, map(_row, pools))
     )
@@ -153,7 +154,28 @@ def _given(nodes: list[str] | None, quotas: list[str] | None, **values: object) 
 def _result(pool: Pool | None, summary: str) -> str:
     nodes = pool.nodes if pool else ()
     problems = (f"not available on {node.node}: {node.problem}" for node in nodes if node.problem)
-    return "\n".join((summary, *problems))
+    return "\n".join((summary, *problems, *_mount_notes(nodes)))
+
+
+def _mount_notes(nodes: tuple[PoolNode, ...]) -> Iterator[str]:
+    """Yield each distinct remark about the mounts once, with the nodes that it concerns."""
+    notes: dict[tuple[str, str], list[str]] = {}
+    for node in nodes:
+        if node.fencing is PoolFencing.UNSAFE or (node.fencing_reason and not node.problem):
+            notes.setdefault((f"fencing is {node.fencing}", node.fencing_reason), []).append(
+                node.node
+            )
+        if node.advice:
+            notes.setdefault(("warning", node.advice), []).append(node.node)
+    for (label, text), names in notes.items():
+        yield f"{label} on {', '.join(names)}: {text}"
+
+
+def _fencing(*nodes: PoolNode) -> str:
+    """Return the worst verdict of the nodes that have the pool; '' for a local pool."""
+    found = {node.fencing for node in nodes if node.file_system or not node.problem}
+    worst_first = (PoolFencing.UNSAFE, PoolFencing.UNVERIFIED, PoolFencing.SAFE)
+    return next((verdict.value for verdict in worst_first if verdict in found), "")
 
 
 def _kind(spec: PoolSpec) -> str:
@@ -162,7 +184,8 @@ def _kind(spec: PoolSpec) -> str:
 
 def _row(pool: Pool) -> tuple[str, ...]:
     available = f"{sum(not node.problem for node in pool.nodes)} of {len(pool.nodes)} nodes"
-    return pool.spec.name, _kind(pool.spec), pool.spec.path, available, str(pool.disks)
+    spec = pool.spec
+    return spec.name, _kind(spec), spec.path, available, str(pool.disks), _fencing(*pool.nodes)
 
 
 def _sizes(sizes_mib: dict[str, int]) -> str:
@@ -186,5 +209,15 @@ def _details(pool: Pool) -> str:
         ("used", _sizes(pool.used_mib)),
         ("quotas", _sizes(spec.quotas_mib)),
     )
-    rows = map(_node_row, pool.nodes)
-    return f"{pairs(facts)}\n\n{table(('NODE', 'SIZE', 'FREE', 'STATE'), rows)}"
+    mounts = [
+        (node.node, node.file_system, _fencing(node), ",".join(node.mount_options))
+        for node in pool.nodes
+        if node.file_system
+    ]
+    sections = (
+        pairs(facts),
+        table(("NODE", "SIZE", "FREE", "STATE"), map(_node_row, pool.nodes)),
+        table(("NODE", "FILE SYSTEM", "FENCING", "OPTIONS"), mounts) if mounts else "",
+        "\n".join(_mount_notes(pool.nodes)),
+    )
+    return "\n\n".join(filter(None, sections))

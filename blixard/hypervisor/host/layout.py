@@ -37,6 +37,7 @@
         snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
       nodes/<node>.<token>     lets other nodes verify that they mount the same file system
+      nodes/<node>.lock        lets other nodes verify that they see this node's file locks
       images.note              the image directory that the disks of a shared pool refer to
 
 """

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import os
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -18,10 +19,15 @@ from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import make_directory, supports_direct_io, write_private
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolSpec
+from blixard.model.pool import PoolMount, PoolSpec
 from blixard.model.volume import MIB
 
 _OTHER_UID = 65534
+_BLOCK_BYTES = 4096
+_EVICTION_ERRORS = frozenset({errno.EACCES, errno.EPERM, errno.EIO, errno.ESHUTDOWN})
+# A full pool must stay available, so that disks can be deleted. `attach` checks for O_DIRECT.
+_HARMLESS_PROBE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EINVAL})
+_ERRNO_BY_TEXT = {os.strerror(number): number for number in errno.errorcode}
 
 
 def attach(
@@ -58,24 +64,28 @@ def attach(
     sync_directory(token_file.parent)
 
 
-def measure(root: Path, node: str, token: str) -> tuple[int, int]:
+def measure(root: Path, node: str, token: str, *, shared: bool) -> tuple[int, int]:
     """Return the size and the free space of a pool in MiB.
 
-    No file is opened, because closing a file on a hung mount can block other threads that start a
-    process. A hung NFS server is still noticed, because the NFS client never answers statvfs from
-    its cache.
+    In a shared pool, a block of the token file is also read from the storage, because CephFS
+    answers statvfs and stat even while its OSDs hang.
 
     :raises BlixardError: if the pool is not mounted.
     :raises OSError: EROFS if the pool is read-only.
     """
+    token_file = _token_file(root, node, token)
     try:
         stats = os.statvfs(root)
-        _token_file(root, node, token).stat()
+        token_bytes = token_file.stat().st_size
     except FileNotFoundError:
         why = f"{root.parent} does not contain the pool's files: mount the file system again"
         raise _unusable(why) from None
     if stats.f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+    if shared:
+        if token_bytes < _BLOCK_BYTES:
+            _copy_block("if=/dev/urandom", f"of={token_file}", "conv=nocreat,notrunc,fsync")
+        _copy_block(f"if={token_file}", "iflag=direct", "of=/dev/null")
     return stats.f_blocks * stats.f_frsize // MIB, stats.f_bavail * stats.f_frsize // MIB
 
 
@@ -84,14 +94,52 @@ def find_tokens(root: Path, tokens: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(token for node, token in tokens.items() if _token_file(root, node, token).exists())
 
 
-def describe_error(path: str, error: OSError) -> str:
+def lock_file(root: Path, node: str) -> Path:
+    """Return the file that a node locks in a lock test."""
+    return root / "nodes" / f"{node}.lock"
+
+
+def describe_error(path: str, error: OSError, mount: PoolMount) -> str:
     """Return the message for a failed file operation in a pool, with the usual remedy."""
-    remedy = {
-        errno.EROFS: ": mount it writable, and add it to ReadWritePaths= of blixardd.service",
-        errno.EACCES: ": export it with no_root_squash",
-        errno.EPERM: ": export it with no_root_squash",
-    }.get(error.errno or 0, "")
-    return f"cannot use {path} ({error.strerror or error}){remedy}"
+    remedy = _remedy(error.errno or 0, mount)
+    return f"cannot use {path} ({error.strerror or error}){remedy and ': '}{remedy}"
+
+
+def _remedy(number: int, mount: PoolMount) -> str:
+    remount = "unmount it with 'umount --lazy', and mount it again"
+    if number == errno.EROFS:
+        return "mount it writable, and add it to ReadWritePaths= of blixardd.service"
+    if mount.is_cephfs and number in _EVICTION_ERRORS:
+        option = " with recover_session=clean" if mount.file_system == "ceph" else ""
+        return (
+            f"if Ceph has evicted this host, {remount}{option}; otherwise check the client's caps"
+        )
+    if number in {errno.ESTALE, errno.ENOTCONN}:
+        return remount
+    if number in {errno.EACCES, errno.EPERM}:
+        if mount.is_nfs:
+            return "export it to this host with no_root_squash"
+        return "allow root to create files there and to change their owner"
+    return ""
+
+
+def _copy_block(*operands: str) -> None:
+    """Copy one block with dd.
+
+    The daemon does not open the file itself, because closing a file on a hung mount can block other
+    threads that start a process.
+    """
+    result = subprocess.run(
+        ("/bin/dd", *operands, f"bs={_BLOCK_BYTES}", "count=1", "status=none"),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        env={"LC_ALL": "C"},
+        check=False,
+    )
+    if result.returncode:
+        cause = result.stderr.decode(errors="replace").partition("\n")[0].rpartition(": ")[2]
+        if (number := _ERRNO_BY_TEXT.get(cause, 0)) not in _HARMLESS_PROBE_ERRORS:
+            raise OSError(number, cause or f"dd exited with status {result.returncode}")
 
 
 def _check_shareable(root: Path, token_file: Path, images: str) -> None:
@@ -105,12 +153,26 @@ def _check_shareable(root: Path, token_file: Path, images: str) -> None:
         os.chown(token_file, _OTHER_UID, -1)
     note = root / "images.note"
     if not note.exists():
-        write_private(note, images.encode())
+        _create_once(note, images.encode(), draft=root / f"{token_file.name}.note")
     if (expected := note.read_text()) != images:
         raise _unusable(
             f"the pool's disks refer to images in {expected}, and this node keeps images in "
             f"{images}: use the same image directory on all nodes of a shared pool"
         )
+
+
+def _create_once(path: Path, content: bytes, *, draft: Path) -> None:
+    """Create a file that several nodes may create at the same time, each from its own `draft`."""
+    write_private(draft, content)
+    try:
+        os.link(draft, path)
+    except FileExistsError:
+        pass
+    except OSError:  # The file system has no hard links.
+        draft.rename(path)
+    finally:
+        draft.unlink(missing_ok=True)
+    sync_directory(path.parent)
 
 
 def _token_file(root: Path, node: str, token: str) -> Path:

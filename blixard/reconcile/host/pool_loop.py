@@ -1,8 +1,8 @@
-"""Examines this node's storage pools and reports their state, with one task per pool.
+"""Examines this node's storage pools and reports their state, with separate tasks for each pool.
 
 Each node writes a token file into a pool. In a shared pool, each node after the first becomes
 *verified* when an already verified node finds the new node's file. This proves that both nodes see
-the same file system.
+the same file system. Verified nodes then run the tests of `blixard.reconcile.pools.lock_tester`.
 """
 
 from __future__ import annotations
@@ -10,21 +10,28 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
+from typing import NamedTuple
 
 import structlog
+from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.host import pools as pool_files
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
+from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.pools import ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.disk_space_loop import is_close
+from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.pools.paths import root_of
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.takeover import FailoverFiles
+from blixard.state.pools.fencing import report_of, verdict
 
 _log = structlog.get_logger(__name__)
 
@@ -35,9 +42,15 @@ def needs_report(recorded: PoolReport | None, current: PoolReport) -> bool:
     """Return whether a pool's state differs noticeably from the recorded state."""
     if recorded is None or (recorded.token, recorded.problem) != (current.token, current.problem):
         return True
-    return not is_close(
+    return recorded.fencing != current.fencing or not is_close(
         (recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib)
     )
+
+
+class _PoolTasks(NamedTuple):
+    tasks: list[asyncio.Task[None]]
+    wakeup: asyncio.Event
+    lock_tester: LockTester
 
 
 class PoolLoop:
@@ -62,7 +75,7 @@ class PoolLoop:
         self._wake_vm = wake_vm
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
-        self._pools: dict[str, tuple[asyncio.Task[None], asyncio.Event]] = {}
+        self._pools: dict[str, _PoolTasks] = {}
 
     def start(self) -> None:
         """Start the loop."""
@@ -71,30 +84,37 @@ class PoolLoop:
     async def close(self) -> None:
         """Stop the loop, without waiting for a hung pool."""
         await cancel_and_wait(self._task)
-        await cancel_and_wait_all([task for task, _ in self._pools.values()])
+        await cancel_and_wait_all([task for pool in self._pools.values() for task in pool.tasks])
 
     async def _watch_state(self) -> None:
         ports = self._ports
         async for _ in ports.watch(lambda: (ports.state().pools,)):
             local = {p.id: p for p in ports.state().pools.values() if p.spec.includes(ports.node)}
             for pool_id in self._pools.keys() - local.keys():
-                await cancel_and_wait(self._pools.pop(pool_id)[0])
+                await cancel_and_wait_all(self._pools.pop(pool_id).tasks)
             for pool_id, pool in local.items():
                 if pool_id not in self._pools:
-                    wakeup = asyncio.Event()
-                    work = self._run(pool.spec.name, wakeup)
-                    task = spawn(work, name=f"pool {pool.spec.name}", on_failure=self._on_failure)
-                    self._pools[pool_id] = task, wakeup
+                    self._pools[pool_id] = self._start_tasks(pool)
                 elif _unverified_tokens(pool):
-                    self._pools[pool_id][1].set()
+                    self._pools[pool_id].wakeup.set()
+                self._pools[pool_id].lock_tester.wake()
 
-    async def _run(self, name: str, wakeup: asyncio.Event) -> None:
+    def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
+        ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
+        tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
+        jobs = [self._run(name, wakeup, tester)]
+        if pool.spec.shared:
+            jobs += [tester.hold(), tester.observe()]
+        tasks = [spawn(job, name=f"pool {name}", on_failure=self._on_failure) for job in jobs]
+        return _PoolTasks(tasks, wakeup, tester)
+
+    async def _run(self, name: str, wakeup: asyncio.Event, tester: LockTester) -> None:
         new_token, failover_files = secrets.token_hex(16), FailoverFiles(self._ports)
         try:
             while name in self._ports.state().pools:
                 wakeup.clear()
                 try:
-                    if await self._examine(name, new_token):
+                    if await self._examine(name, new_token, tester):
                         for error in await failover_files.save_all(name):
                             _log.warning("failed to save a VM's files in its pool", error=error)
                 except BlixardError as error:
@@ -103,7 +123,7 @@ class PoolLoop:
         finally:
             self._metrics.forget(name)
 
-    async def _examine(self, name: str, new_token: str) -> bool:
+    async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:
         """Examine a pool and report a change. Return whether this node can use the pool."""
         ports, node = self._ports, self._ports.node
         if not _token(ports.state().pools[name], node):
@@ -115,24 +135,27 @@ class PoolLoop:
         token, root, seen = _token(pool, node), root_of(pool, node), tuple[str, ...]()
         try:
             if not token:
-                is_first = not (pool.spec.shared and pool.verified)
-                attach = partial(pool_files.attach, pool.spec, root, node, new_token)
-                await ports.pools.call(
-                    pool, "attach", partial(attach, may_create=is_first, images=self._images)
-                )
+                await self._attach(pool, new_token)
                 token = new_token
             size_mib, free_mib = await ports.pools.probe(pool, token)
             if node in pool.verified and (tokens := _unverified_tokens(pool)):
                 find = partial(pool_files.find_tokens, root, tokens)
                 seen = await ports.pools.call(pool, "tokens", find)
             report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib)
+            mount = await ports.pools.read_mount(pool, root)
+            if ports.state().level >= POOL_FENCING_LEVEL:
+                report = replace(report, fencing=tester.report(mount))
         except BlixardError as error:
             # If this node is not verified yet, its token file may be on the wrong file system.
             # Report an empty token in that case, so that the next examination writes the token file
             # again.
             report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
+            # Keep the test results, so that VMs can fail over from a node that has lost the pool.
+            if last := report_of(pool, node):
+                report = replace(report, fencing=replace(last, challenge=0))
+            tester.repeat()
         is_usable = node in pool.verified and not report.problem
-        self._metrics.update(name, report, is_usable=is_usable)
+        self._metrics.update(name, report, verdict(pool, node).fencing, is_usable=is_usable)
         recorded = pool.reports.get(node)
         if seen or needs_report(recorded, report):
             if report.problem:
@@ -142,6 +165,15 @@ class PoolLoop:
                 for uuid in ports.state().vms_by_node.get(node, ()):
                     self._wake_vm(uuid)
         return is_usable
+
+    async def _attach(self, pool: PoolRecord, token: str) -> None:
+        access, node = self._ports.pools, self._ports.node
+        # The remedy for an error depends on the file system. `attach` reports a missing directory.
+        with suppress(BlixardError):
+            await access.read_mount(pool, Path(pool.spec.path))
+        is_first = not (pool.spec.shared and pool.verified)
+        attach = partial(pool_files.attach, pool.spec, root_of(pool, node), node, token)
+        await access.call(pool, "attach", partial(attach, may_create=is_first, images=self._images))
 
 
 def _token(pool: PoolRecord, node: str) -> str:

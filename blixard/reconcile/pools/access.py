@@ -17,12 +17,14 @@ from typing import Any, TypeVar
 from blixard.aiokit.abandonable import run_abandonable
 from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.mounts import read_mount
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolRecord
+from blixard.model.pool import PoolMount, PoolRecord
 from blixard.reconcile.pools.paths import DiskPaths, root_of
 from blixard.state.cluster import ClusterState
 from blixard.state.pools import disks as pools
 from blixard.state.pools.disks import StoredDisk
+from blixard.state.pools.fencing import mount_of
 
 T = TypeVar("T")
 
@@ -53,6 +55,7 @@ class PoolAccess:
         self._slots: dict[frozenset[str], asyncio.Semaphore] = defaultdict(
             partial(asyncio.Semaphore, POOL_CONCURRENCY)
         )
+        self._mounts: dict[str, PoolMount] = {}
         self.moving: set[str] = set()  # The UUIDs of the disks that this node is copying.
 
     @property
@@ -83,14 +86,24 @@ class PoolAccess:
         try:
             result: T = task.result()
         except OSError as error:
-            problem = pool_files.describe_error(pool.spec.path, error)
+            problem = pool_files.describe_error(pool.spec.path, error, self.last_mount(pool))
             raise BlixardError(Code.UNAVAILABLE, problem) from error
         return result
 
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
         measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
-        return await self.call(pool, f"probe {token}", measure)
+        return await self.call(pool, f"probe {token}", partial(measure, shared=pool.spec.shared))
+
+    async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
+        """Return the mount that holds a directory of the pool. Raises like `call`."""
+        mount = await self.call(pool, f"mount {path}", partial(read_mount, path))
+        self._mounts[pool.id] = mount
+        return mount
+
+    def last_mount(self, pool: PoolRecord) -> PoolMount:
+        """Return the pool's mount as last seen, without touching the pool."""
+        return self._mounts.get(pool.id) or mount_of(pool, self._node)
 
     async def blocker(self, names: Iterable[str]) -> str:
         """Return why this node cannot use all of the pools now, or ''."""

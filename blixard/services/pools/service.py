@@ -19,7 +19,7 @@ from blixard.services.base.yaml_text import dump
 from blixard.services.validation.pools import FIELDS
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
-from blixard.state.pools import disks
+from blixard.state.pools import disks, fencing
 
 EXAMINE_SECONDS = 8.0
 """How long SetPool waits for the nodes to check the pool.
@@ -102,7 +102,10 @@ async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | No
             async for _ in ctx.node_ctx.consensus.watch():
                 state = ctx.node_ctx.state
                 pool = state.pools.get(name)
-                if pool is None or pending.isdisjoint(n.problem for n in _nodes(state, pool)):
+                if pool is None:
+                    return
+                is_examined = pending.isdisjoint(node.problem for node in _nodes(state, pool))
+                if is_examined and not fencing.is_test_pending(state, pool):
                     return
 
 
@@ -133,8 +136,19 @@ def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
     for node in filter(pool.spec.includes, sorted(state.nodes)):
         report = pool.reports.get(node, PoolReport())
         problem = unreachable_reason(state, node) or disks.problem_on(pool, node)
+        mount, verdict = fencing.mount_of(pool, node), fencing.verdict(pool, node)
         nodes.append(
-            PoolNode(node=node, problem=problem, size_mib=report.size_mib, free_mib=report.free_mib)
+            PoolNode(
+                node=node,
+                problem=problem,
+                size_mib=report.size_mib,
+                free_mib=report.free_mib,
+                file_system=mount.file_system,
+                mount_options=mount.options,
+                fencing=verdict.fencing,
+                fencing_reason=verdict.reason,
+                advice=fencing.mount_advice(mount),
+            )
         )
     return nodes
 

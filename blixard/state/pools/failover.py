@@ -9,12 +9,15 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from blixard.model.ha import HaMode
+from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.disks import access_blocker, disks_of
+from blixard.state.pools.fencing import takeover_blocker
+from blixard.state.pools.locks import shared_pools_of
 
 _CHECKPOINT = "shared"
 
@@ -53,14 +56,30 @@ def local_volume_blocker(state: ClusterState, vm: VmRecord) -> str:
     return ""
 
 
+def fencing_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
+    """Return why the VM's shared pools are unsafe for an automatic failover to `target`, or ''.
+
+    A manual failover is exempt, because the operator confirms that the old host is off.
+    """
+    if state.level < POOL_FENCING_LEVEL or not vm.location.is_shared:
+        return ""
+    reasons = (takeover_blocker(pool, vm.node, target) for pool in shared_pools_of(state, vm))
+    return next(filter(None, reasons), "")
+
+
 def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why a VM on a shared pool cannot fail over automatically, or ''."""
     if reason := local_volume_blocker(state, vm):
         return reason
     pool = state.pools.get(vm.location.pool)
-    nodes = pool.verified if pool else ()
-    if any(as_replica(state, vm, node) and has_networks_of(state, node, vm) for node in nodes):
-        return ""
+    unsafe = []
+    for node in pool.verified if pool else ():
+        if as_replica(state, vm, node) and has_networks_of(state, node, vm):
+            if not (reason := fencing_blocker(state, vm, node)):
+                return ""
+            unsafe.append(reason)
+    if unsafe:
+        return unsafe[0]
     if as_replicas(state, vm):
         return "no other node that can use the VM's shared pools has all of the VM's networks"
     return "no other node can use the VM's disks on shared pools yet"

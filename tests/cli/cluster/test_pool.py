@@ -30,7 +30,7 @@ async def test_a_pool_is_created_used_and_deleted(
     volumes = (await run("volume", "list")).out.splitlines()
     assert [line.split()[-1] for line in volumes] == ["POOL", "fast"]
     listed = (await run("pool", "list")).out.splitlines()[1].split()
-    assert (listed[:3], listed[-1]) == (["fast", "local", str(path)], "2")
+    assert (listed[:3], listed[-2:]) == (["fast", "local", str(path)], ["2", "-"])
     assert "acme 1 GiB" in (await run("pool", "show", "fast")).out
     assert "move or delete the disks first" in (await run("pool", "delete", "fast", "--yes")).err
 

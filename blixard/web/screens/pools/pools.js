@@ -9,10 +9,26 @@ import { DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
 /** @typedef {Schema<"Pool">} Pool */
 
 /** @param {Schema<"PoolNode">} host */
-const describeHost = ({ node, problem, size_mib, free_mib }) =>
-  problem
-    ? html`<div class="small">${node}: <${Badge} tone="danger">Unavailable<//> ${problem}</div>`
-    : html`<div class="small">${node}: ${mib(free_mib)} of ${mib(size_mib)} free</div>`;
+function describeFencing({ fencing, fencing_reason, problem }) {
+  if (fencing === "unsafe") return html`<div><${Badge} tone="danger">Unsafe for failover<//> ${fencing_reason}</div>`;
+  if (problem || fencing === "none") return null;
+  if (fencing === "safe") return html`<div><${Badge} tone="ok">Safe for failover<//></div>`;
+  return html`<div><${Badge} tone="warn">Fencing unverified<//> ${fencing_reason}</div>`;
+}
+
+/** @param {Schema<"PoolNode">} host */
+function describeHost(host) {
+  const { node, problem, size_mib, free_mib, file_system, mount_options, advice } = host;
+  const state = problem
+    ? html`<${Badge} tone="danger">Unavailable<//> ${problem}`
+    : `${mib(free_mib)} of ${mib(size_mib)} free`;
+  return html`<div class="small">
+    <div>${node}: ${state}</div>
+    ${file_system && html`<div class="muted">${file_system} (${mount_options.join(", ")})</div>`}
+    ${describeFencing(host)}
+    ${advice && html`<div><${Badge} tone="warn">Warning<//> ${advice}</div>`}
+  </div>`;
+}
 
 /** @type {Column<Pool>[]} */
 const COLUMNS = [

@@ -23,6 +23,7 @@ from blixard.model.vm_recovery import RecoverVm
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import leases
 from blixard.state.tables import vms as vm_table
+from tests.support.storage.pools import with_safe_fencing
 from tests.system.sim.ha.world import World
 from tests.system.sim.model_check import InvariantError
 from tests.system.sim.moves.cluster import NODES, VM, States, first_state
@@ -142,4 +143,4 @@ def _on_shared_pool(state: ClusterState) -> ClusterState:
         standbys=UNSET,
         root_location=DiskLocation(pool="nas", is_shared=True),
     )
-    return vm_table.put(replace(state, pools=HashTrieMap({"nas": pool})), moved)
+    return vm_table.put(replace(state, pools=HashTrieMap({"nas": with_safe_fencing(pool)})), moved)

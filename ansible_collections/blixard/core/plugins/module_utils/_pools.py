@@ -41,6 +41,12 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
     nodes = [] if check_mode or reply["pool"] is None else reply["pool"]["nodes"]
     problems = [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
+    # Older daemons do not report the mount.
+    for node in nodes:
+        if node.get("fencing") == "unsafe":
+            problems.append(f"{subject} is unsafe for failover on {node['node']}: {node['fencing_reason']}")
+        if node.get("advice"):
+            problems.append(f"{subject} on {node['node']}: {node['advice']}")
     return dict(result, pool=reply["pool"], **({"warnings": problems} if problems else {}))
 
 

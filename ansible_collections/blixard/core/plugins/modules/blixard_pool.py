@@ -12,7 +12,8 @@ short_description: Manage a storage pool in a Blixard cluster
 version_added: "0.13.0"
 description:
   - Creates, changes or removes a storage pool, which is a mounted file system that holds root disks and
-    volumes. Mount the file system on the hosts first. The task warns about each node that cannot use the pool.
+    volumes. Mount the file system on the hosts first. The task warns about each node that cannot use the pool,
+    or whose mount is unsafe for automatic failover.
   - Omitted options keep their values. A pool that holds disks cannot be removed.
   - Requires the role V(admin).
 options:
@@ -93,9 +94,41 @@ pool:
       type: dict
       sample: {name: nas, path: /mnt/nas, shared: true}
     nodes:
-      description: The size, the free space and any problem of the pool on each node.
+      description: The state of the pool on each node.
       type: list
       elements: dict
+      contains:
+        node:
+          description: Name of the node.
+          type: str
+        problem:
+          description: Why the node cannot use the pool. Empty if it can.
+          type: str
+        size_mib:
+          description: Size of the file system.
+          type: int
+        free_mib:
+          description: Free space in the file system.
+          type: int
+        file_system:
+          description: Type of the file system.
+          type: str
+          sample: nfs4
+        mount_options:
+          description: Options of the mount, without addresses, paths and credentials.
+          type: list
+          elements: str
+          sample: [rw, vers=4.2, hard]
+        fencing:
+          description:
+            - Whether the mount is V(safe), V(unsafe) or V(unverified) for automatic failover. V(none) in a local pool.
+          type: str
+        fencing_reason:
+          description: The cause and the remedy, if the mount is unsafe or unverified.
+          type: str
+        advice:
+          description: A recommendation for the mount that does not affect its safety.
+          type: str
     disks:
       description: Number of root disks and volumes in the pool.
       type: int

@@ -11,7 +11,7 @@ module: blixard_pool_info
 short_description: List the storage pools of a Blixard cluster
 version_added: "0.13.0"
 description:
-  - Lists the storage pools, with their state and free space on each node.
+  - Lists the storage pools, with their state, free space, mount and fencing on each node.
 options:
   name:
     description: Only the pool of this name.
