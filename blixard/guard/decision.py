@@ -95,9 +95,9 @@ def decide(
     forbidden = forbidden_guests(instructions, now)
     running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
     kill = guests_to_kill(instructions, forbidden).intersection(processes)
-    unfenced = unfenced_guests(instructions, running, kill)
     if UNIDENTIFIED in processes:
-        unfenced |= forbidden & instructions.shared
+        kill |= forbidden & instructions.shared
+    unfenced = unfenced_guests(instructions, running, kill)
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,

@@ -78,6 +78,7 @@ class OldDiskRecord(Value, frozen=True):
     new locations, and is empty until then. While `paths` is empty, the node may still have the VM's
     domain, and even a running guest. `split_brain_at_ms` is when the node reported that this guest
     was still running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
+    `handed_over` is True if the node had ended the guest before the failover; otherwise UNSET.
     """
 
     id: str
@@ -91,6 +92,7 @@ class OldDiskRecord(Value, frozen=True):
     deleting: bool = False
     tenant: str | UnsetType = UNSET
     split_brain_at_ms: int | UnsetType = UNSET
+    handed_over: bool | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -140,6 +142,8 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
     has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value
     is the sequence number of the lease's last renewal.
+
+    A confirmed handover in the VM's record also replaces `host_is_off`.
     """
 
     uuid: str

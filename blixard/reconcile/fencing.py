@@ -5,6 +5,7 @@ The guard is the service that freezes or kills a node's guests when the node's l
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol
 
 from blixard.model.replicated.records import VmRecord
@@ -14,7 +15,14 @@ class Fencing(Protocol):
     """Keeps guests from starting or being touched while the guard forbids them to run."""
 
     def is_frozen(self, uuid: str) -> bool:
-        """Return whether the guest is frozen. The hypervisor sends an event when it is thawed."""
+        """Return whether the guest is frozen or being handed over, and must be left alone.
+
+        The hypervisor sends an event after a thaw, and a handover ends with a new revision.
+        """
+        ...
+
+    def watch_work(self, is_busy: Callable[[str], bool]) -> None:
+        """Set the function that tells whether a loop is working on a VM's files."""
         ...
 
     def start_blocker(self, vm: VmRecord) -> str:
@@ -44,6 +52,9 @@ class NoFencing:
 
     def is_frozen(self, uuid: str) -> bool:
         return False
+
+    def watch_work(self, is_busy: Callable[[str], bool]) -> None:
+        return None
 
     def start_blocker(self, vm: VmRecord) -> str:
         return ""

@@ -21,6 +21,7 @@ from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackup
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
@@ -30,7 +31,7 @@ from blixard.state import audit_descriptions, disk_moves, failover, feature_leve
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, bmcs, leases
+from blixard.state.ha import arming, bmcs, handover, leases
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -373,6 +374,21 @@ COMMANDS: Mapping[type, CommandSpec] = {
         old_disks.audit_resource,
         old_disks.audit_fields,
         level=recovery.RECOVERY_LEVEL,
+    ),
+    BeginHandover: CommandSpec(
+        handover.begin,
+        audit_descriptions.vm_resource,
+        handover.begin_audit_fields,
+        level=c.NODE_HEALTH_LEVEL,
+    ),
+    ConfirmHandover: CommandSpec(
+        handover.confirm,
+        audit_descriptions.vm_resource,
+        check_proposer=permits.check_proposer,
+        level=c.NODE_HEALTH_LEVEL,
+    ),
+    CancelHandover: CommandSpec(
+        handover.cancel, audit_descriptions.vm_resource, level=c.NODE_HEALTH_LEVEL
     ),
     ha.RenewLease: CommandSpec(leases.renew, "", level=c.HA_LEVEL),
     ha.ArmVms: CommandSpec(arming.arm, "", level=c.HA_LEVEL),

@@ -6,7 +6,7 @@ In a migration the source confirms that the guest has left, but a failover has n
 A failover therefore requires one of the following:
 
 - An operator confirms that the old node's host is off.
-- The old node confirms that the guest is off and cannot start.
+- The old node confirms that the guest is off and cannot start, as it does in a handover.
 - The old node's lease has expired while the VM was armed.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
@@ -39,6 +39,7 @@ from blixard.model.vm_recovery import (
 from blixard.state import disk_moves as moves
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
+from blixard.state.ha.handover import with_old_disk_marked
 from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
@@ -63,10 +64,9 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if body.host_is_off and not unreachable_reason(state, vm.node):
         raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
-    is_automatic = body.expired_renewal is not UNSET
-    if body.expired_renewal is not UNSET:
-        automatic.check_fenced(state, vm, body.expired_renewal)
-    if reason := failover_blocker(state, vm, host_is_off=body.host_is_off or is_automatic):
+    is_automatic = _check_automatic(state, vm, body)
+    is_fenced = body.host_is_off or is_automatic or vm.is_handed_over
+    if reason := failover_blocker(state, vm, host_is_off=is_fenced):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     replica = replica_on(state, vm, body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
@@ -86,7 +86,23 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
     shortage = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
     if shortage and state.placement_rules.enforced:
         raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="node")
-    return automatic.with_failover_counted(state, vm.uuid) if is_automatic else state, vm.uuid
+    if vm.is_handed_over:
+        state = with_old_disk_marked(state, vm)
+    return automatic.with_attempt(state, vm) if is_automatic else state, vm.uuid
+
+
+def _check_automatic(state: ClusterState, vm: VmRecord, body: RecoverVm) -> bool:
+    """Check the evidence of an expiry or a handover, and return whether the leader decided."""
+    if body.expired_renewal is not UNSET:
+        automatic.check_fenced(state, vm, body.expired_renewal)
+        return True
+    if body.host_is_off or (handover := vm.current_handover) is None:
+        return False
+    if not handover.is_fenced:
+        raise Refused(Code.CONFLICT, f"node {vm.node} has not ended the guest of VM {vm.name} yet")
+    if handover.is_automatic:
+        automatic.check_enabled(state, vm)
+    return handover.is_automatic
 
 
 def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
@@ -251,6 +267,8 @@ def record_after_failover(
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,
+        handover=UNSET,
+        failover_attempt=UNSET,
     )
 
 
@@ -365,6 +383,8 @@ def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> t
         return (f"to={body.node}",)
     replica = vm.standby_on(body.node)
     evidence = f"host_is_off={vm.node}" if body.host_is_off else "disk_lost"
+    if vm.is_handed_over:
+        evidence = f"handed_over={vm.node}"
     return (
         f"from={vm.node}",
         f"to={body.node}",

@@ -13,6 +13,8 @@ from blixard.model.placement import PlacementRules
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import RestartCrashedVm
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
+from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.members import (
     EnrolmentRecord,
     MemberPaths,
@@ -68,6 +70,7 @@ def append_ha_commands(entries: list[bytes]) -> None:
     _arming(log)
     _reservation_and_crash(log)
     _failovers(log)
+    _handovers(log)
 
 
 def _admission(log: Log, member: MemberRecord) -> c.AdmitMember:
@@ -217,3 +220,34 @@ def _failovers(log: Log) -> None:
     log.accept(_renewal(log), "h1")
     log.refuse(expire)
     log.accept(replace(expire, renewal=renewal + 1))
+
+
+def _handovers(log: Log) -> None:
+    def begin() -> BeginHandover:
+        vm = log.state.vms["unarmed"]
+        return BeginHandover(
+            uuid=vm.uuid,
+            expect_revision=vm.revision,
+            expect_since_ms=vm.since_ms,
+            reason="disk error",
+            is_automatic=True,
+        )
+
+    full = NodeHealth(data_disk="the data disk is full", disk_errors=("unarmed",))
+    for health in (NodeHealth(hypervisor="libvirtd does not respond"), NodeHealth(), full):
+        log.accept(ReportHealth(health=health), "h1")
+    log.refuse(ReportHealth(health=full), "w")
+    first = begin()
+    log.refuse(replace(first, expect_since_ms=0))
+    log.accept(first)
+    log.refuse(begin())
+    log.accept(CancelHandover(uuid="unarmed", id=first.expect_revision))
+    log.accept(second := begin())
+    confirm = ConfirmHandover(uuid="unarmed", id=second.expect_revision)
+    fail_over = c.RecoverVm(uuid="unarmed", expect_revision=confirm.id + 1, node="h2")
+    log.refuse(fail_over)
+    log.refuse(replace(confirm, id=first.expect_revision), "h1")
+    log.refuse(confirm, "h2")
+    log.accept(confirm, "h1")
+    log.accept(fail_over)
+    log.refuse(CancelHandover(uuid="unarmed", id=confirm.id))

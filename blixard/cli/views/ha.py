@@ -16,7 +16,8 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
     """Yield the rows of ``vm show`` for a VM with high availability."""
     if vm.spec.ha is HaMode.NONE:
         return
-    yield "ha", f"{vm.spec.ha}, max loss {vm.spec.allowed_loss_seconds} s"
+    limit = f", max loss {vm.spec.allowed_loss_seconds} s" if vm.spec.protect.copies else ""
+    yield "ha", f"{vm.spec.ha}{limit}"
     if (status := vm.status.ha) is not None:
         yield "ha state", f"{_state(status)}: {status.message or _outcome(status)}"
 

@@ -46,6 +46,7 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
         watchdog=WatchdogRequest(device, settings.ha.watchdog_timeout_seconds),
         has_watchdog=lambda: bool(device) and (is_fake or Path(device).exists()),
         on_renewal=node.metrics.lease.count_renewal,
+        needs_voters=settings.consensus.engine != "etcd",
     )
     loop = LeaseLoop(ports, GuardLink(files, boottime), on_failure=node.on_failure)
     _bind_gauges(node.metrics.lease, loop)

@@ -98,6 +98,7 @@ class VmLoops:
             replicas=ReplicaStore(layout, backend, images.path),
             fencing=fencing,
         )
+        fencing.watch_work(lambda uuid: ports.vm_locks.lock(uuid).locked())
         replication_ports = ReplicationPorts(
             vms=ports,
             transport=peers.replication_transport,

@@ -36,10 +36,10 @@ class FakeStreaming(FakeDomains):
         await self._serial.run(uuid, self._end_streaming(uuid, resume_after_error))
         return True
 
-    async def fail_disk_read(self, uuid: str) -> None:
-        """Pause the guest as if a read of its disk had failed. For simulation."""
+    async def fail_disk_read(self, uuid: str, reason: str = DISK_ERROR_REASON) -> None:
+        """Pause the guest as if a request to its disk had failed. For simulation."""
         record = self._require_record(uuid)
-        await self._save(replace(record, state=DomainState.PAUSED, reason=DISK_ERROR_REASON))
+        await self._save(replace(record, state=DomainState.PAUSED, reason=reason))
 
     async def _end_streaming(self, uuid: str, resume_after_error: bool) -> None:
         record = self._require_record(uuid)

@@ -35,6 +35,7 @@ from blixard.model.platform import Platform
 from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -793,6 +794,9 @@ Body = (
     | NoteSilence
     | ReportClock
     | ReportHealth
+    | BeginHandover
+    | ConfirmHandover
+    | CancelHandover
     | PutPlatform
     | GiveAddresses
     | BeginMigration

@@ -24,6 +24,7 @@ from blixard.model.image import ImageFormat, Placing, SourceFile
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import DiskDamageRecord
+from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord
@@ -155,6 +156,9 @@ class VmRecord(Value, frozen=True):
     `root_location` is where the root disk is; UNSET for a disk that has always been in the data
     directory. After a change of `spec.pool`, `root_location` keeps the old pool until the disk has
     moved.
+
+    `handover` and `failover_attempt` apply to one epoch only: read them through `current_handover`
+    and `current_attempt`. Both are always UNSET before NODE_HEALTH_LEVEL.
     """
 
     name: str
@@ -198,6 +202,8 @@ class VmRecord(Value, frozen=True):
     failover_ages_ms: tuple[int, ...] | UnsetType = UNSET
     crash: CrashRecord | UnsetType = UNSET
     root_location: DiskLocation | UnsetType = UNSET
+    handover: HandoverRecord | UnsetType = UNSET
+    failover_attempt: FailoverAttempt | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:
@@ -229,6 +235,23 @@ class VmRecord(Value, frozen=True):
     def is_armed(self) -> bool:
         """Whether the VM's current node has promised to fence the guest when its lease ends."""
         return self.armed_epoch == self.permit_epoch
+
+    @property
+    def current_handover(self) -> HandoverRecord | None:
+        """The handover in which the VM's node is giving the VM up, or None."""
+        record = self.handover
+        return record if record is not UNSET and record.epoch == self.permit_epoch else None
+
+    @property
+    def is_handed_over(self) -> bool:
+        """Whether the VM's node has confirmed that the guest has ended and will not start."""
+        return self.current_handover is not None and self.current_handover.is_fenced
+
+    @property
+    def current_attempt(self) -> FailoverAttempt | None:
+        """The automatic failover after which the guest has not started yet, or None."""
+        record = self.failover_attempt
+        return record if record is not UNSET and record.epoch == self.permit_epoch else None
 
     @property
     def state(self) -> VmState:

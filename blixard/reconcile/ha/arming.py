@@ -129,6 +129,7 @@ def plan_arming(
     vms: Iterable[VmRecord],
     instructions: Instructions,
     *,
+    viable: frozenset[str],
     ability: Ability,
     acknowledged: bool,
     now: float,
@@ -138,6 +139,7 @@ def plan_arming(
     """Return the node's next steps.
 
     :param vms: the node's VMs, or at least those that are armed or ask for high availability.
+    :param viable: the UUIDs of the VMs that another node could run.
     :param acknowledged: whether the guard enforces `instructions`.
     :param now: the current time on the clock that the lease's deadline refers to.
     :param now_ms: the node's wall clock.
@@ -149,6 +151,7 @@ def plan_arming(
         uuid
         for uuid, vm in owned.items()
         if ability.guard
+        and uuid in viable
         and not arming_blocker(state, vm, now_ms)
         and can_be_listed(vm, instructions, kills_shared=kills_shared)
     }

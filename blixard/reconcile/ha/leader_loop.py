@@ -22,10 +22,12 @@ from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import Body, ResolveOperation
 from blixard.model.replicated.ha import ExpireLease, LiftBan
+from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries, plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.state.cluster import ClusterState
@@ -38,6 +40,8 @@ CHECK_SECONDS = 0.25
 A failover is delayed by up to twice this interval.
 """
 IDLE_SECONDS = 1.0
+HANDOVER_CHECK_MS = 1000
+"""The interval between searches for VMs that are down on a reachable node."""
 RETRY_SECONDS = 1.0
 """The pause after a failed proposal."""
 BMC_PAUSE_SECONDS = 3.0
@@ -46,6 +50,8 @@ BMC_PAUSE_SECONDS = 3.0
 _EVENTS: dict[type, str] = {
     ExpireLease: "lease expired",
     LiftBan: "power fencing has ended, the node may renew its lease again",
+    BeginHandover: "a VM is down on its node, which must end the guest for a failover",
+    CancelHandover: "a VM stays on its node, because its failover is no longer possible or needed",
     RecoverVm: "VM failed over",
     ResolveOperation: "finished a migration whose source is fenced",
 }
@@ -81,6 +87,8 @@ class HaLeaderLoop:
         self._ports = ports
         self._on_failure = on_failure
         self._watch = LeaseWatch()
+        self._ready_since_ms: dict[str, int] = {}
+        self._handovers_due_ms = 0
         self._applied = self._progress_ms = 0
         self._task: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
@@ -118,6 +126,7 @@ class HaLeaderLoop:
             timings=ports.timings,
         )
         if not status.is_leader or not state.leases:
+            self._ready_since_ms = {}
             return
         for expiry in plan_expiries(state, watch, ports.timings):
             if (key := f"lease of {expiry.node}") not in self._jobs:
@@ -130,6 +139,17 @@ class HaLeaderLoop:
             failovers := plan_failovers(state, watch, age_ms=ports.age_ms(), timings=ports.timings)
         ):
             self._start("failovers", self._propose_all([*failovers]))
+        elif "failovers" not in self._jobs and watch.now_ms >= self._handovers_due_ms:
+            self._check_handovers(state, watch.now_ms)
+
+    def _check_handovers(self, state: ClusterState, now_ms: int) -> None:
+        ports = self._ports
+        commands, self._ready_since_ms = plan_handovers(
+            state, self._ready_since_ms, now_ms=now_ms, age_ms=ports.age_ms(), timings=ports.timings
+        )
+        self._handovers_due_ms = now_ms + HANDOVER_CHECK_MS
+        if commands:
+            self._start("failovers", self._propose_all([*commands]))
 
     def _is_log_working(self, state: ClusterState, status: RaftStatus) -> bool:
         """Return whether this node has recently applied an entry or completed a ReadIndex.

@@ -3,7 +3,7 @@
 The loop needs no hypervisor and starts before the daemon connects to libvirtd, because libvirtd may
 be blocked by a frozen guest, which needs this loop in order to be thawed. A node without
 highly available VMs reports once whether it can fence itself, and then proposes nothing.
-`blixard.reconcile.ha.arming` makes the decisions.
+The modules `arming`, `prospects` and `handover` make the decisions.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. An
 *armed* VM is a VM that its node will fence if the node's lease expires.
@@ -26,6 +26,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import SHUTDOWN_LEASES, HaMode
 from blixard.model.replicated.commands import HA_LEVEL, Body
 from blixard.model.replicated.ha import ArmVms, DisarmVms, ReleaseLease, RenewLease
+from blixard.model.replicated.handover import ConfirmHandover
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha.arming import (
     Ability,
@@ -35,9 +36,12 @@ from blixard.reconcile.ha.arming import (
     with_lost_guests,
 )
 from blixard.reconcile.ha.guard_link import GuardLink
+from blixard.reconcile.ha.handover import handed_over_guests, has_exited, needs_reset
+from blixard.reconcile.ha.prospects import Prospects, assess
 from blixard.reconcile.ha.renewal import LeasePorts, send_renewal
 from blixard.reconcile.local_vms import LocalVms
 from blixard.state.ha.requirements import quorum_blocker
+from blixard.state.pools.disks import has_shared_disk
 
 _log = structlog.get_logger(__name__)
 
@@ -67,6 +71,10 @@ class LeaseLoop:
         self.guard = guard
         self._on_failure = on_failure
         self._vms = LocalVms(ports.node, lambda vm: vm.spec.ha is HaMode.RESTART or vm.is_armed)
+        self._handovers = LocalVms(ports.node, lambda vm: vm.current_handover is not None)
+        self._confirming_task: asyncio.Task[None] | None = None
+        self._is_busy: Callable[[str], bool] = lambda uuid: False
+        self._prospects = Prospects()
         self._tasks: set[asyncio.Task[None]] = set()
         self._arming_task: asyncio.Task[None] | None = None
         self._wakeup = asyncio.Event()
@@ -137,10 +145,16 @@ class LeaseLoop:
     # The methods of the `Fencing` protocol.
 
     def is_frozen(self, uuid: str) -> bool:
-        return uuid in self.frozen
+        vm = self._ports.state().vms.get(uuid)
+        return uuid in self.frozen or (vm is not None and vm.current_handover is not None)
+
+    def watch_work(self, is_busy: Callable[[str], bool]) -> None:
+        self._is_busy = is_busy
 
     def start_blocker(self, vm: VmRecord) -> str:
         guard, uuid = self.guard, vm.uuid
+        if vm.current_handover is not None:
+            return "the VM is failing over to another node"
         if uuid in guard.instructions.lost or uuid in guard.acknowledged.lost:
             return "blixard-guard has yet to end an earlier guest of this VM"
         if not vm.is_armed and uuid not in guard.instructions.guarded:
@@ -167,6 +181,8 @@ class LeaseLoop:
             listed = self.guard.instructions.guarded | self.guard.instructions.lost
             return uuid not in listed or not self.guard.is_running
 
+        if uuid in handed_over_guests(self._ports.state(), self._ports.node):
+            return False
         if not await self._wait_until(is_settled):
             why = f"blixard-guard has not yet ended the guest of VM {uuid}"
             raise BlixardError(Code.UNAVAILABLE, why, reason=Reason.GUEST_FENCED)
@@ -207,7 +223,7 @@ class LeaseLoop:
             state = self._ports.state()
             lease = state.leases.get(self._ports.node)
             inputs = (lease, state.level, state.ha_disarmed, id(state.members))
-            if self._vms.refresh(state) or inputs != last:
+            if self._vms.refresh(state) + self._handovers.refresh(state) or inputs != last:
                 self._wakeup.set()
             last = inputs
 
@@ -233,8 +249,10 @@ class LeaseLoop:
         """Take all steps that are possible now. Proposals run as tasks, so none delays another."""
         self.guard.refresh()
         self._vms.refresh(self._ports.state())
+        self._handovers.refresh(self._ports.state())
         if self._is_caught_up:
             self._update_instructions()
+            self._confirm_handovers()
             if self._arming_task is None or self._arming_task.done():
                 self._start_arming(self._plan())
         self._renew_if_due()
@@ -276,8 +294,13 @@ class LeaseLoop:
     def _update_instructions(self) -> None:
         guard, state = self.guard, self._ports.state()
         instructions = self._with_lost_guests()
+        given_up = handed_over_guests(state, self._ports.node).union(self._handovers.vms)
+        shared = {uuid for uuid, vm in self._handovers.vms.items() if has_shared_disk(state, vm)}
+        instructions = instructions._replace(
+            lost=instructions.lost | given_up, shared=instructions.shared | shared
+        )
         if guard.status is not None and guard.is_acknowledged:
-            for uuid in guard.instructions.lost - guard.status.alive:
+            for uuid in guard.instructions.lost - guard.status.alive - given_up:
                 self._killed[uuid] = uuid in guard.status.found_running
                 instructions = instructions._replace(lost=instructions.lost - {uuid})
         if self._killed:
@@ -286,12 +309,49 @@ class LeaseLoop:
         watchdog = self._ports.watchdog if self._needs_lease() else None
         self._instruct(instructions._replace(watchdog=watchdog))
 
+    def _confirm_handovers(self) -> None:
+        if self._confirming_task is not None and not self._confirming_task.done():
+            return
+        instructions = self.guard.instructions
+        for uuid, vm in self._handovers.vms.items():
+            assert vm.current_handover is not None
+            # A step that began earlier, such as growing a disk, may still write to a shared pool.
+            may_write = uuid in instructions.shared and self._is_busy(uuid)
+            if not (vm.is_handed_over or may_write) and has_exited(
+                uuid, instructions, self.guard.status
+            ):
+                command = ConfirmHandover(uuid=uuid, id=vm.current_handover.id)
+                self._confirming_task = self._spawn(self._confirm(command))
+                return
+
+    async def _confirm(self, command: ConfirmHandover) -> None:
+        if await self._commit(command):
+            _log.warning("ended a guest, so that its VM can fail over", uuid=command.uuid)
+            self._wakeup.set()
+        else:
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def _viable_vms(self) -> frozenset[str]:
+        ports = self._ports
+        if self._vms.vms:
+            self._prospects = assess(
+                self._prospects,
+                ports.state(),
+                ports.node,
+                now=self.guard.clock(),
+                now_ms=ports.now_ms(),
+                lease_seconds=ports.lease_seconds,
+                needs_voters=ports.needs_voters,
+            )
+        return self._prospects.viable
+
     def _plan(self) -> ArmingPlan:
         return plan_arming(
             self._ports.state(),
             self._ports.node,
             self._vms.vms.values(),
             self.guard.instructions,
+            viable=self._viable_vms(),
             ability=self._ability(),
             acknowledged=self.guard.is_acknowledged,
             now=self.guard.clock(),
@@ -344,6 +404,8 @@ class LeaseLoop:
     def _renew_if_due(self) -> None:
         state, ports, now = self._ports.state(), self._ports, self.guard.clock()
         if state.level < HA_LEVEL or ports.node not in state.nodes:
+            return
+        if needs_reset(state, ports.node, self._handovers.vms.values(), self.guard.status):
             return
         lease, ability = state.leases.get(ports.node), self._ability()
         if not self._needs_lease():

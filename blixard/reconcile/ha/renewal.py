@@ -28,7 +28,8 @@ class LeasePorts:
 
     `renew_through(member, renewal)` has another member propose the renewal, and raises BlixardError
     unless the renewal was applied. `has_watchdog` returns whether the configured device exists.
-    `on_renewal` is called with ``direct``, ``forwarded`` or ``failed``.
+    `on_renewal` is called with ``direct``, ``forwarded`` or ``failed``. `needs_voters` is false if
+    the log is in etcd, which has its own quorum.
     """
 
     node: str
@@ -42,6 +43,7 @@ class LeasePorts:
     watchdog: WatchdogRequest
     has_watchdog: Callable[[], bool]
     on_renewal: Callable[[str], None] = lambda result: None
+    needs_voters: bool = True
 
     @property
     def renewal_seconds(self) -> float:

@@ -13,6 +13,7 @@ from blixard.model.operation import OperationKind
 from blixard.model.replicated import commands as c
 from blixard.scheduler.drain.balance import select_rebalance_steps
 from blixard.scheduler.drain.batch import BatchOptions, BatchPlan, build_operation, migration_bytes
+from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.placement import replica_warnings
 from blixard.state.cluster import ClusterState
 
@@ -49,6 +50,9 @@ def plan_rebalance(
     ]
     if not steps:
         return BatchPlan(None)
-    notes = tuple(replica_warnings.plan_warnings(state, steps))
+    notes = (
+        *replica_warnings.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, steps),
+    )
     planned = replace(build_operation(OperationKind.BALANCE_CLUSTER, steps, options), notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned), notes)

@@ -23,7 +23,7 @@ from blixard.scheduler.drain.batch import (
     plan_migration_step,
     unmovable_step,
 )
-from blixard.scheduler.ha import coverage
+from blixard.scheduler.ha import coverage, migration_gap
 from blixard.scheduler.placement import replica_warnings, tcp_paths
 from blixard.scheduler.placement.replica_warnings import format_vm_names
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
@@ -98,6 +98,7 @@ def plan_drain(
     notes = (
         *node_warnings,
         *replica_warnings.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, steps),
         *tcp_paths.one_way_plan_warnings(state, node, steps),
         *_spare_capacity_warnings(planned_state, node),
     )

@@ -22,6 +22,7 @@ from blixard.scheduler.drain.batch import (
     plan_migration_step,
     unmovable_step,
 )
+from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.placement import replica_warnings
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
@@ -88,6 +89,10 @@ def plan_return(
     if all(step.way is PlannedWay.LEAVE for step in steps):
         return BatchPlan(c.UncordonNode(node=node) if uncordons else None, tuple(stay_notes))
     planned = build_operation(OperationKind.RETURN_VMS, steps, options)
-    notes = (*stay_notes, *replica_warnings.plan_warnings(state, steps))
+    notes = (
+        *stay_notes,
+        *replica_warnings.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, steps),
+    )
     planned = replace(planned, target=node, notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned, uncordon=uncordons), notes)

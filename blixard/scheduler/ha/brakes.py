@@ -18,12 +18,17 @@ def cluster_brake(state: ClusterState, watch: LeaseWatch) -> str:
     if state.ha_disarmed:
         return DISARMED
     lost, total = lost_nodes(state, watch), len(state.members or state.nodes)
-    if len(lost) > 1 and 3 * len(lost) > total:
+    if suggests_network_failure(state, len(lost)):
         return (
             f"{len(lost)} of {total} nodes have lost their lease ({', '.join(lost)}), which "
             "suggests a network failure"
         )
     return ""
+
+
+def suggests_network_failure(state: ClusterState, lost_count: int) -> bool:
+    """Return whether so many lost nodes stop all failovers."""
+    return lost_count > 1 and 3 * lost_count > len(state.members or state.nodes)
 
 
 def lost_nodes(state: ClusterState, watch: LeaseWatch) -> list[str]:

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterator
 
 from blixard.model.ha import HaMode, LeaseState
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.ha.brakes import lost_nodes, suggests_network_failure
+from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.scheduler.placement.replica_warnings import format_vm_names, has_replica_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -13,13 +15,26 @@ from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.failover import as_replicas
 
 
-def keeps_quorum(state: ClusterState, *lost_nodes: str) -> bool:
+def keeps_quorum(state: ClusterState, *nodes: str) -> bool:
     """Return whether the voters that are reachable now would have a quorum without these nodes."""
     voters = [member.name for member in state.voters()]
     fenced = [node for node, lease in state.leases.items() if lease.state is LeaseState.EXPIRED]
-    lost = {*lost_nodes, *fenced}
+    lost = {*nodes, *fenced}
     left = [name for name in voters if name not in lost and not unreachable_since(state, name)]
     return 2 * len(left) > len(voters)
+
+
+def host_loss_blocker(state: ClusterState, node: str, *, needs_voters: bool = True) -> str:
+    """Return why no VM could fail over if the node's host failed in addition, or ''."""
+    if needs_voters and not keeps_quorum(state, node):
+        return "the cluster would have no quorum without the VM's host"
+    others = [name for name in lost_nodes(state, LeaseWatch()) if name != node]
+    if suggests_network_failure(state, len(others) + 1):
+        return (
+            f"the loss of another host besides {', '.join(others)} would suggest a network "
+            "failure, which starts no failover"
+        )
+    return ""
 
 
 def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
@@ -52,13 +67,13 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if not keeps_quorum(state, *out_of_service):
         yield (
             f"the cluster loses its quorum if the hosts of {', '.join(sorted(out_of_service))} are "
-            "off together, and guests with high availability are then frozen: keep a host "
+            "off together, and guests with high availability may then be fenced: keep a host "
             "running, or run 'blixard cluster ha disarm' first"
         )
     elif not all(keeps_quorum(state, other, *out_of_service) for other in others):
         yield (
             f"while the host of node {node} is off, the loss of one more voter costs the quorum: "
-            "no VM could fail over, and guests with high availability would be frozen"
+            "no VM could fail over, so high availability protects no VM meanwhile"
         )
 
 

@@ -1,7 +1,7 @@
 """Decides where and when the armed VMs of a failed node start. Pure.
 
-The leader, a VM's status and ``blixard cluster ha plan`` all use `assign_vm`, so their results
-agree.
+The leader, a node that arms its VMs, a VM's status and ``blixard cluster ha plan`` all use
+`assign_vm`, so their results agree.
 
 An *armed* VM is a VM that its node will fence if the node's lease expires.
 """
@@ -25,7 +25,9 @@ from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.scheduler.replication.failover import failover_objections
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import requirements
+from blixard.state.ha import pool_reservation, requirements
+from blixard.state.placement.capacity import free_capacity
+from blixard.state.pools.failover import fencing_blocker
 
 NOT_ARMED = "the VM's node has not armed the VM"
 
@@ -56,7 +58,13 @@ def starts(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def assign(
-    state: ClusterState, node: str, *, failed_at_ms: int, age_ms: int, timings: HaTimings
+    state: ClusterState,
+    node: str,
+    *,
+    failed_at_ms: int,
+    age_ms: int,
+    timings: HaTimings,
+    if_armed: bool = False,
 ) -> list[Assignment]:
     """Return an `Assignment` for each highly available VM on a failed node, in start order.
 
@@ -64,39 +72,62 @@ def assign(
 
     :param failed_at_ms: the time of the failure, on the clock of `node`.
     :param age_ms: the current time on the cluster's monotonic clock (`ClusterState.age_ms`).
+    :param if_armed: whether to assume that the node has armed every VM that meets the requirements.
     """
     vms = [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
     assignments = []
     for vm in in_start_order(state, vms):
-        assignment = assign_vm(state, vm, failed_at_ms=failed_at_ms, age_ms=age_ms, timings=timings)
+        assignment = assign_vm(
+            state, vm, failed_at_ms=failed_at_ms, age_ms=age_ms, timings=timings, if_armed=if_armed
+        )
         assignments.append(assignment)
-        if not assignment.finishes_migration and (
-            replica := assignment.target and failover.replica_on(state, vm, assignment.target)
-        ):
-            state = failover.transfer_to_replica(state, vm, replica, _power(state, vm))
+        state = after_failover(state, assignment)
     return assignments
 
 
-def assign_vm(
-    state: ClusterState, vm: VmRecord, *, failed_at_ms: int, age_ms: int, timings: HaTimings
-) -> Assignment:
-    """Choose the newest replica that lags by at most the VM's `max_loss`, on a suitable node.
+def after_failover(state: ClusterState, assignment: Assignment) -> ClusterState:
+    """Return the state in which the VM uses the capacity of its target, if it has a target."""
+    vm = assignment.vm
+    if not assignment.finishes_migration and (
+        replica := assignment.target and failover.replica_on(state, vm, assignment.target)
+    ):
+        return failover.transfer_to_replica(state, vm, replica, _power(state, vm))
+    return state
 
-    `assign` describes the parameters.
-    """
-    if not vm.is_armed:
-        return Assignment(
-            vm, reason=requirements.arming_blocker(state, vm, failed_at_ms) or NOT_ARMED
-        )
-    if reason := vm_brake(vm, age_ms, timings):
+
+def assign_vm(
+    state: ClusterState,
+    vm: VmRecord,
+    *,
+    failed_at_ms: int,
+    age_ms: int,
+    timings: HaTimings,
+    if_armed: bool = False,
+) -> Assignment:
+    """Return the `Assignment` of one VM. `assign` describes the parameters."""
+    reason = "" if vm.is_armed else requirements.arming_blocker(state, vm, failed_at_ms)
+    if reason := reason or vm_brake(vm, age_ms, timings):
         return Assignment(vm, reason=reason)
     if vm.moving is not UNSET and failover.resolve_advice(state, vm):
         target = state.operations[vm.moving].target
-        return Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
+        assignment = Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
+    else:
+        assignment = choose_target(state, vm, failed_at_ms)
+    if vm.is_armed or if_armed:
+        return assignment
+    return Assignment(vm, reason=assignment.reason or NOT_ARMED)
+
+
+def choose_target(state: ClusterState, vm: VmRecord, failed_at_ms: int) -> Assignment:
+    """Choose the best node that can run a fenced VM and loses at most the VM's `max_loss`."""
     reasons, is_shared = [], vm.location.is_shared
     if is_shared and (reason := requirements.disks_blocker(state, vm, failed_at_ms)):
         return Assignment(vm, reason=reason)
-    for replica in failover.failover_sources(state, vm):
+    sources = failover.failover_sources(state, vm)
+    if is_shared and len(sources) > 1:
+        left = pool_reservation.left_by_replicas(state, vm.node, free_capacity(state))
+        sources.sort(key=lambda source: pool_reservation.preference(left, source.node))
+    for replica in sources:
         if not (is_shared or requirements.is_within_max_loss(vm, replica, failed_at_ms)):
             continue
         if not (reason := _target_blocker(state, vm, replica)):
@@ -117,6 +148,10 @@ def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -
     if lease is not None and lease.state is not LeaseState.ACTIVE:
         role = "node" if vm.location.is_shared else "replica node"
         return f"the lease of {role} {replica.node} is {lease.state.replace('_', ' ')}"
+    if (attempt := vm.current_attempt) is not None and replica.node in attempt.failed_nodes:
+        return f"node {replica.node} has already failed to start the guest"
+    if reason := fencing_blocker(state, vm, replica.node):
+        return reason
     new = failover.record_after_failover(state, vm, replica, _power(state, vm))
     objections = failover_objections(state, vm, new, failover.vms_left_on(state, vm.node))
     return next((objection.reason for objection in objections), "")

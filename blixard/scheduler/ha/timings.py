@@ -29,6 +29,11 @@ class HaTimings(Value, frozen=True):
         come later in the start order.
     :param failovers_max: the maximum number of a VM's automatic failovers within
         `failover_window_ms`.
+    :param fault_grace_ms: how long a VM must be down on a reachable node, while another node could
+        run it, before the VM fails over. After an outage of a storage server, the hosts regain
+        their mounts at different times.
+    :param next_node_ms: the same wait for a guest that has not started since its failover.
+    :param handover_timeout_ms: when the leader cancels a handover that cannot complete.
     """
 
     margin_ms: int = 5_000
@@ -40,6 +45,9 @@ class HaTimings(Value, frozen=True):
     start_timeout_ms: int = 60_000
     failovers_max: int = 2
     failover_window_ms: int = 3_600_000
+    fault_grace_ms: int = 60_000
+    next_node_ms: int = 5_000
+    handover_timeout_ms: int = 60_000
 
 
 _SCALED = (
@@ -49,6 +57,8 @@ _SCALED = (
     "outage_ms",
     "outage_grace_ms",
     "shutdown_grace_ms",
+    "fault_grace_ms",
+    "next_node_ms",
 )
 
 

@@ -138,6 +138,16 @@ def placement_objections(
 
     Insufficient capacity is a hard objection only if the operator has configured capacity limits.
     """
+    yield from constraint_objections(state, vm, node, migrating_vms)
+    if why := capacity.capacity_blocker(state, node, vm):
+        enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
+        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
+
+
+def constraint_objections(
+    state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
+) -> Iterator[Objection]:
+    """Yield the objections to a node that do not concern its capacity."""
     for why in (
         cordon_message(state, node),
         unreachable_reason(state, node) or unhealthy_reason(state, node),
@@ -148,9 +158,6 @@ def placement_objections(
         yield Objection(why, "spec.placement.node_labels", is_hard=False)
     if why := affinity.affinity_blocker(state, vm, node, migrating_vms):
         yield Objection(why, "spec.placement", is_hard=False)
-    if why := capacity.capacity_blocker(state, node, vm):
-        enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
-        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
 
 
 def check_new_vm(

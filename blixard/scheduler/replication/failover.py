@@ -56,6 +56,7 @@ def plan_failover(
     host_is_off: bool,
     force: bool,
     stays_off: bool | None = None,
+    is_handed_over: bool = False,
 ) -> FailoverPlan:
     """Plan the failover of a VM whose host is off or has lost the VM's disk.
 
@@ -64,9 +65,10 @@ def plan_failover(
     :param stays_off: whether the guest had shut itself down, and so is not started; None to derive
         this from `state`. A caller that stops the guest for the failover must determine this value
         before stopping the guest.
+    :param is_handed_over: whether the caller has the VM's node end the guest first.
     :raises BlixardError: if the failover is impossible; the error names the field.
     """
-    if reason := failover_blocker(state, vm, host_is_off=host_is_off):
+    if reason := failover_blocker(state, vm, host_is_off=host_is_off or is_handed_over):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
     if stays_off is None:
         stays_off = has_shut_itself_down(state, vm)
@@ -177,14 +179,14 @@ def failover_objections(
     target = state.nodes[new_vm.node]
     if vm.location.is_shared and not is_image_available(state, vm.image_sha256, vm.node):
         yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)
-    general = placement.placement_objections(state, new_vm, new_vm.node, following)
+    general = placement.constraint_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
         if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:
             # Let force override the cordon, because the replica's node may be the only node where
             # the VM can still run.
             yield Objection(f"node {new_vm.node} is cordoned", "node", is_hard=False)
-        elif objection.field != placement.CAPACITY_FIELD:
+        else:
             yield objection
     if why := start_blocker(new_vm, target, state.platforms):
         yield Objection(why, "node")

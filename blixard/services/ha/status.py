@@ -14,7 +14,7 @@ from blixard.state.cluster import ClusterState
 
 async def get_ha_status(ctx: CallContext, request: r.GetHaStatusRequest) -> r.HaStatusReply:
     """Return the leases of the nodes, and the caller's VMs that have high availability."""
-    return _status(ctx, ctx.node_ctx.state, changed=False)
+    return await _status(ctx, ctx.node_ctx.state, changed=False)
 
 
 async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaStatusReply:
@@ -29,9 +29,9 @@ async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaSt
 
     if request.dry_run:
         body = decide(ctx.node_ctx.state).body
-        return _status(ctx, ctx.dry_run(body), changed=body is not None)
+        return await _status(ctx, ctx.dry_run(body), changed=body is not None)
     outcome = await ctx.commit(decide)
-    return _status(ctx, ctx.node_ctx.state, changed=outcome is not None)
+    return await _status(ctx, ctx.node_ctx.state, changed=outcome is not None)
 
 
 async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
@@ -50,14 +50,16 @@ async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
     return r.HaPlanReply(survives=all(loss.survives for loss in losses), losses=losses)
 
 
-def _status(ctx: CallContext, state: ClusterState, *, changed: bool) -> r.HaStatusReply:
-    now_ms = ctx.node_ctx.now_ms()
-    vms = (views.vm_ha(vm, state, now_ms) for vm in ctx.node_ctx.state.vms_sorted())
+async def _status(ctx: CallContext, state: ClusterState, *, changed: bool) -> r.HaStatusReply:
+    # Simulate whole hosts, because the VMs of one host compete for capacity.
+    losses = await asyncio.to_thread(views.host_losses, state, ctx.node_ctx.now_ms())
+    visible = ctx.node_ctx.state
+    vms = (vm for loss in losses for vm in loss.vms if visible.vm(vm.name))
     return r.HaStatusReply(
         armed=not state.ha_disarmed,
         voters=len(state.voters()),
         message=views.cluster_blocker(state),
         nodes=tuple(views.node_ha(state, node) for node in sorted(state.nodes)),
-        vms=tuple(filter(None, vms)),
+        vms=tuple(sorted(vms, key=lambda vm: vm.name)),
         changed=changed,
     )

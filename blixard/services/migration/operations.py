@@ -14,6 +14,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationRecord, Progress
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.security.policy import Resource
@@ -54,8 +55,8 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
     if request.dry_run or ctx.stored_outcome() is None:
         planned = plan_migration(ctx.node_ctx.state, migration_request)
         ctx.dry_run(planned)
-        if measurement := await measure_for_migration(ctx.node_ctx, planned.operation):
-            planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, measurement)
+        measurement = await measure_for_migration(ctx.node_ctx, planned.operation)
+        planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, measurement)
         if request.dry_run:
             expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, measurement)
             expected = await with_data_path(ctx.node_ctx, expected)
@@ -99,7 +100,9 @@ def _plan_with_disk_space(
         )
     body = plan_migration(state, migration_request)
     progress = Progress(bytes_total=measured.bytes_to(body.operation.target))
-    return replace(body, operation=replace(body.operation, progress=progress))
+    operation = replace(body.operation, progress=progress)
+    notes = (*operation.notes, *migration_gap.migration_warnings(state, operation))
+    return replace(body, operation=replace(operation, notes=notes))
 
 
 async def list_operations(

@@ -20,16 +20,21 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
+from blixard.scheduler.ha.faults import vm_fault
+from blixard.scheduler.ha.remedies import can_hand_over
+from blixard.scheduler.migration.plan import migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
 from blixard.services.backup.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
+from blixard.services.replication.handover import hand_over
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.views import records as views
 from blixard.services.views.disk_damage import describe_disk_damage
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import failover_blocker, has_shut_itself_down
 from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.permits import busy_message
 
 DISK_CHECK_TIMEOUT_SECONDS = 45.0
 """How long a node may take to check a VM's disks and power off its guest."""
@@ -59,14 +64,19 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
         )
     if _is_already_done(vm, request):
         return _unchanged_reply(node_ctx, vm)
+    # A host that the caller has just powered off counts as reachable for a few more seconds.
+    if not request.host_is_off and can_hand_over(node_ctx.state, vm):
+        summary = await hand_over(ctx, vm, request)
+        return _reply(node_ctx, node_ctx.state.vms.get(vm.uuid, vm), summary, changed=True)
     disk_loss = await _disk_loss(node_ctx, vm, request)
     if disk_loss == "":
-        if vm.is_recovered and not request.node and not request.from_node:
+        is_repeated = vm.is_recovered and not request.node and not request.from_node
+        if is_repeated and not vm_fault(node_ctx.state, vm):
             return _unchanged_reply(node_ctx, vm)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"node {vm.node} is reachable and has the disks of VM {vm.name}, which are newer than "
-            "any replica: use blixard vm migrate instead",
+            f"any replica: {migration_advice(node_ctx.state, vm)}",
             field="name",
         )
 
@@ -178,10 +188,9 @@ async def _disk_loss(
     :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
     if not (observation := unreachable_reason(node_ctx.state, vm.node)):
-        if reason := vm.location.is_shared and failover_blocker(
-            node_ctx.state, vm, host_is_off=False
-        ):
+        if vm.location.is_shared or vm.current_handover is not None:
             if not request.host_is_off:
+                reason = _reachable_node_refusal(node_ctx.state, vm)
                 raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
             await wait_until_unreachable(node_ctx, vm.node, f"node {vm.node} is reachable")
             return None
@@ -197,6 +206,17 @@ async def _disk_loss(
         raise fencing_required_error(observation, vm.name)
     await wait_until_unreachable(node_ctx, vm.node, observation)
     return None
+
+
+def _reachable_node_refusal(state: ClusterState, vm: VmRecord) -> str:
+    if vm.deleting or vm.moving:
+        return failover_blocker(state, vm, host_is_off=False)
+    if vm.current_handover is not None:
+        return busy_message(state, vm)
+    return (
+        f"the disks of VM {vm.name} are on a shared pool, and node {vm.node} could still write to "
+        f"them: {migration_advice(state, vm)}"
+    )
 
 
 async def lost_disks(node_ctx: NodeContext, vm: VmRecord) -> str:

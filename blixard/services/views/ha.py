@@ -5,15 +5,19 @@ from __future__ import annotations
 from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.scheduler.ha import faults
 from blixard.scheduler.ha.brakes import cluster_brake
-from blixard.scheduler.ha.coverage import keeps_quorum
+from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
+from blixard.scheduler.ha.handover import assign_down_vm
+from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
+from blixard.state.vm import crashes
 
 _TIMINGS = HaTimings()
 """The default timings of high availability.
@@ -21,7 +25,6 @@ _TIMINGS = HaTimings()
 The configured timings are not needed here. Views read only the limit on how often a VM may fail
 over, and that limit is not configurable.
 """
-_NO_QUORUM = "the cluster would have no quorum without the VM's host"
 
 
 def cluster_blocker(state: ClusterState) -> str:
@@ -112,19 +115,25 @@ def _node_blocker(state: ClusterState, node: str) -> str:
         return ""
     if lease is not None and lease.state is LeaseState.RELEASED:
         return f"blixardd was stopped on node {node}, which disarms the node's VMs"
-    return requirements.fencing_blocker(state, node) or (
-        "" if keeps_quorum(state, node) else _NO_QUORUM
-    )
+    return requirements.fencing_blocker(state, node) or host_loss_blocker(state, node)
 
 
 def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> VmHa:
     vm = assignment.vm
     problem, has_failed = node_blocker or assignment.reason, _has_failed(state, vm.node)
-    if vm.recovering and not has_failed:
+    handover = vm.current_handover
+    if not has_failed and (fault := handover.reason if handover else faults.vm_fault(state, vm)):
+        assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=_TIMINGS)
+        ha_state, message, problem = HaState.FAILING_OVER, fault, assignment.reason
+        if problem and handover is None:
+            ha_state = HaState.WAITING
+            remedy = fault_remedy(state, vm)
+            message = f"{fault}: {remedy}. No automatic failover starts: {problem}"
+    elif (vm.recovering or vm.current_attempt) and not has_failed:
         is_stuck = vm.report.state is VmState.FAILED
         ha_state, message = HaState.WAITING if is_stuck else HaState.FAILING_OVER, vm.report.message
     elif not has_failed:
-        ha_state, message = HaState.UNPROTECTED if problem else HaState.PROTECTED, problem
+        ha_state, message = _state_on_working_host(state, vm, problem)
     elif problem:
         ha_state = HaState.WAITING
         message = (
@@ -144,6 +153,17 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         max_loss_seconds=vm.spec.allowed_loss_seconds,
         message=message,
     )
+
+
+def _state_on_working_host(state: ClusterState, vm: VmRecord, problem: str) -> tuple[HaState, str]:
+    """Return the state and its message. A VM that should run but does not is never protected."""
+    if faults.should_run(state, vm) and not vm.moving:
+        if vm.state is VmState.FAILED or faults.has_disk_error(state, vm):
+            remedy = crashes.describe(state, vm) or fault_remedy(state, vm)
+            return HaState.WAITING, f"the guest is down ({vm.report.message}): {remedy}"
+        if vm.report.state is not VmState.RUNNING:
+            problem = problem or f"the guest is not running: the VM is {vm.state}"
+    return HaState.UNPROTECTED if problem else HaState.PROTECTED, problem
 
 
 def _progress_message(state: ClusterState, node: str) -> str:

@@ -1,7 +1,8 @@
 """The conditions for an automatic failover.
 
 In a manual failover, an operator confirms that the VM's host is off. An automatic failover relies
-on the expiry of the node's lease instead, which means that the node is fenced.
+on the expiry of the node's lease instead, which means that the node is fenced, or on a handover
+(`blixard.state.ha.handover`).
 """
 
 from __future__ import annotations
@@ -10,12 +11,15 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated.commands import NODE_HEALTH_LEVEL
+from blixard.model.replicated.handover import FailoverAttempt
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
+from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.outcome import Refused
-from blixard.state.pools.failover import local_volume_blocker
+from blixard.state.pools.failover import fencing_blocker, local_volume_blocker
 from blixard.state.tables import vms as vm_table
 
 FAILOVERS_KEPT = 4
@@ -52,17 +56,39 @@ def check_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> Non
     """Refuse a failover that would lose more data than the VM's settings allow."""
     if not vm.location.is_shared:
         check_max_loss(state, vm, replica)
-    elif reason := local_volume_blocker(state, vm):
+    elif reason := local_volume_blocker(state, vm) or fencing_blocker(state, vm, replica.node):
         raise Refused(Code.CONFLICT, reason)
 
 
+def failed_at_ms(state: ClusterState, vm: VmRecord) -> int:
+    """Return when a fenced guest stopped writing, on the clock of its node."""
+    if (handover := vm.current_handover) is not None and handover.is_fenced:
+        return handover.stopped_at_ms
+    return state.leases[vm.node].renewed_at_ms
+
+
 def check_max_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> None:
-    """Refuse a replica whose lag exceeded `max_loss` when the VM's node last renewed its lease."""
-    lease = state.leases.get(vm.node)
-    if lease is None or not requirements.is_within_max_loss(vm, replica, lease.renewed_at_ms):
+    """Refuse a replica whose lag exceeded `max_loss` when the guest stopped writing."""
+    if not requirements.is_within_max_loss(vm, replica, failed_at_ms(state, vm)):
         raise Refused(
             Code.CONFLICT, f"the replica of VM {vm.name} on {replica.node} is older than max_loss"
         )
+
+
+def with_attempt(state: ClusterState, old: VmRecord) -> ClusterState:
+    """Record an automatic failover in the VM's new record. `old` is the record before."""
+    earlier = old.current_attempt if old.is_handed_over else None
+    if earlier is None:  # Trying the next node does not count as another failover.
+        state = with_failover_counted(state, old.uuid)
+    vm = state.vms[old.uuid]
+    if state.level < NODE_HEALTH_LEVEL or vm.power is not Power.RUNNING:
+        return state
+    attempt = FailoverAttempt(
+        epoch=vm.permit_epoch,
+        failed_at_ms=failed_at_ms(state, old),
+        failed_nodes=() if earlier is None else (*earlier.failed_nodes, old.node),
+    )
+    return vm_table.put(state, replace(vm, failover_attempt=attempt))
 
 
 def with_failover_counted(state: ClusterState, uuid: str) -> ClusterState:

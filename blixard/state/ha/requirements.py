@@ -70,17 +70,17 @@ def replica_blocker(vm: VmRecord, at_ms: int) -> str:
     ]
     if not losses:
         return "the VM has no complete replica on another node"
+    cause = ", because replication pauses during a migration" if vm.moving else ""
     return (
         f"the newest replica lags by {-(-min(losses) // 1000)} s, which exceeds max_loss "
-        f"({vm.spec.allowed_loss_seconds} s)"
+        f"({vm.spec.allowed_loss_seconds} s){cause}"
     )
 
 
 def arming_blocker(state: ClusterState, vm: VmRecord, now_ms: int) -> str:
-    """Return why the VM must not be armed, or '' if its node should arm it.
+    """Return which requirement for arming the VM does not meet, or ''.
 
-    An armed guest is frozen when its node loses the quorum. That cost is justified only while the
-    VM can fail over.
+    The VM also needs a node that could run it: see `blixard.reconcile.ha.prospects`.
     """
     if vm.spec.ha is not HaMode.RESTART:
         return "the VM has no high availability"

@@ -21,7 +21,7 @@ from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import reservation
+from blixard.state.ha import pool_reservation, reservation
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks as pools
@@ -228,8 +228,46 @@ def _shortages(
                 f"{vm.name} needs {needs.vcpus}" + note,
                 "vcpus",
             )
+        if state.leases and state.pools and not is_failover:
+            growth = Taken(needs.vcpus - own.vcpus, needs.memory_mib - own.memory_mib)
+            yield from _pool_reserve_shortages(state, node, vm, growth)
     if reason := disk_space_blocker(state, node, vm):
         yield reason, "disk"
+
+
+def free_capacity(state: ClusterState) -> dict[str, Taken]:
+    """Return the CPUs and memory that each node has left for further guests."""
+    free = {}
+    for name, node in state.nodes.items():
+        load = state.loads.get(name, node_load.ZERO_LOAD)
+        limits = guest_limits(state.placement_rules, node)
+        free[name] = Taken(limits.vcpus - load.vcpus, limits.memory_mib - load.memory_mib)
+    return free
+
+
+def _pool_reserve_shortages(
+    state: ClusterState, node: str, vm: VmRecord, growth: Taken
+) -> Iterator[tuple[str, str]]:
+    """Yield a shortage if the VM would take the capacity that a failover on a shared pool needs.
+
+    A VM that leaves a cordoned node or returns to its home node may use the reserve, so that the
+    reserve never blocks maintenance.
+    """
+    old = state.vms.get(vm.uuid)
+    source = old.node if old is not None and old.node != node else ""
+    if state.level < c.NODE_HEALTH_LEVEL or source in state.cordons or (source and vm.home == node):
+        return
+    before = free_capacity(state)
+    after = before | {node: pool_reservation.subtract(before[node], growth)}
+    if source in after:
+        vcpus, memory_mib = _vm_resources_on(state, old, source)
+        after[source] = Taken(after[source].vcpus + vcpus, after[source].memory_mib + memory_mib)
+    if uncovered := pool_reservation.uncovered_node(state, before, after, except_vm=vm.uuid):
+        yield (
+            f"VM {vm.name} would use the reserve for failovers on node {node}, which the VMs on "
+            f"shared pools need if node {uncovered} fails",
+            "memory" if growth.memory_mib > 0 else "vcpus",
+        )
 
 
 def disk_space_blocker(

@@ -16,7 +16,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
-from blixard.model.vm import Power, PowerAction, VmSpec, may_follow
+from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
@@ -277,6 +277,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
     reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
+    if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
+        reported = replace(reported, failover_attempt=UNSET)
     return vm_table.put(state, reported), vm.uuid
 
 

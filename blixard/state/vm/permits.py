@@ -43,7 +43,7 @@ def check_proposer(state: ClusterState, command: c.Command, body: Any) -> None:
 
 def busy_message(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM is busy (a failover, restore, disk move or migration), or ''."""
-    if vm.recovering and vm.location.is_shared:
+    if vm.current_handover is not None or (vm.recovering and vm.location.is_shared):
         return f"VM {vm.name} is failing over: wait until the failover is complete"
     if vm.recovering:
         return f"VM {vm.name} is failing over to its replica: wait until the failover is complete"

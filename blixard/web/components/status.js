@@ -16,7 +16,7 @@ const STATES_BY_TONE = {
     "creating starting stopping migrating deleting draining joining catching_up preparing transferring switching " +
     "completing copying fetching verifying cancelling in_progress due",
   warn: "paused unknown cordoned drained unprotected failing_over unverified late overdue missing",
-  danger: "failed unreachable mismatch expired banned damaged refused",
+  danger: "failed unreachable unhealthy mismatch expired banned damaged refused",
 };
 const TONES = new Map(
   Object.entries(STATES_BY_TONE).flatMap(([tone, states]) => states.split(" ").map((state) => [state, tone])),

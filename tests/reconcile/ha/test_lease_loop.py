@@ -41,14 +41,15 @@ class ControlledGuard(SimulatedGuard):
 class Node:
     """Node n1 with the VM web. Checks at each step that an armed VM is guarded."""
 
-    def __init__(self, run_dir: Path, clock: LoopClock) -> None:
+    def __init__(self, run_dir: Path, clock: LoopClock, *, on_pool: bool = False) -> None:
         self._run_dir, self._clock, self._applied = run_dir, clock, Watermark()
         self.cluster = HaCluster()
-        self.cluster.add_vm()
+        (self.cluster.add_pool_vm if on_pool else self.cluster.add_vm)()
         self.cluster.commit(ha.DisarmVms(uuids=("web",)), "n1")
         self.cluster.down.add("n1")  # The model must not act for the node under test.
         self.state = self.cluster.state
-        self.reaches_leader = self.reaches_member = self.has_quorum = self.replicates = True
+        self.reaches_leader = self.reaches_member = self.has_quorum = True
+        self.replicates = not on_pool
         self.delayed_type: type | None = None
         self.delayed: list[c.Body] = []
         self.proposed: list[c.Body] = []

@@ -4,25 +4,33 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.model.ha import HaMode
 from blixard.model.image import ImageFormat
+from blixard.model.pool import PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.ha import ArmVms, RenewLease
+from blixard.model.replicated.handover import ConfirmHandover
+from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.members import MemberRecord, MemberRole
+from blixard.model.replicated.pools import ReportPool
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.standby import Protect, ReportStandbys, StandbyRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.scheduler.ha.expiry import plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import new_location
 from blixard.state.tables import vms as vm_table
+from tests.support.storage.pools import with_safe_fencing
 
 SHA = "a" * 64
 START_MS = 1_000_000
@@ -33,7 +41,7 @@ GUEST_MEMORY_MIB = 4096
 class HaCluster:
     """Nodes ``n1`` to ``nSIZE``, which can all fence themselves. The last node leads.
 
-    The nodes in `down` neither renew their leases nor replicate.
+    The nodes in `down` do not renew their leases, replicate, or confirm handovers.
     """
 
     def __init__(self, size: int = 3) -> None:
@@ -44,6 +52,7 @@ class HaCluster:
         self.replicates = True
         self.timings = HaTimings()
         self.watch = LeaseWatch()
+        self._ready_since_ms: dict[str, int] = {}
         image = ImageRecord(
             name="tiny",
             version="1",
@@ -101,7 +110,11 @@ class HaCluster:
 
     def arming(self, name: str = "web") -> ArmVms:
         vm = self.vm(name)
-        return ArmVms(epochs={name: vm.permit_epoch}, turn=self.state.leases[vm.node].turn)
+        return ArmVms(
+            epochs={name: vm.permit_epoch},
+            turn=self.state.leases[vm.node].turn,
+            shared=(name,) if vm.location.is_shared else UNSET,
+        )
 
     def add_vm(
         self, name: str = "web", node: str = "n1", replicas: str = "n2", **spec: Any
@@ -123,11 +136,40 @@ class HaCluster:
             disk_bytes=1,
             power=Power.RUNNING,
             power_generation=1,
+            root_location=new_location(self.state, spec.get("pool", "")),
         )
         self.commit(c.CreateVm(vm=record))
         self.report(name, VmState.RUNNING)
         self.replicate(name, **dict.fromkeys(replicas.split(), 0))
         self.commit(self.arming(name), node)
+
+    def add_pool_vm(self, name: str = "web", node: str = "n1", **spec: Any) -> None:
+        """Like `add_vm`, on the shared pool ``nas``, which all nodes can use."""
+        if not self.state.pools:
+            report = PoolReport(token="t", size_mib=1 << 20, free_mib=1 << 20)
+            pool = PoolRecord(
+                spec=PoolSpec(name="nas", path="/mnt/nas", shared=True),
+                id="0" * 16,
+                reports=dict.fromkeys(self.names, report),
+                verified=self.names,
+            )
+            self.state = replace(self.state, pools=HashTrieMap({"nas": with_safe_fencing(pool)}))
+        self.add_vm(name, node, replicas="", pool="nas", **spec)
+
+    def report_pool(self, node: str, problem: str) -> None:
+        pool = self.state.pools["nas"]
+        report = replace(pool.reports[node], problem=problem)
+        self.commit(ReportPool(name="nas", id=pool.id, report=report), node)
+
+    def report_health(self, node: str, **faults: Any) -> None:
+        self.commit(ReportHealth(health=NodeHealth(**faults)), node)
+
+    def fill_disk(self, name: str = "web") -> None:
+        """Report that a full data disk has paused the guest."""
+        self.report(name, VmState.PAUSED)
+        self.report_health(
+            self.vm(name).node, data_disk="the data disk is full", disk_errors=(name,)
+        )
 
     def report(self, name: str, vm_state: VmState) -> None:
         vm = self.vm(name)
@@ -166,6 +208,15 @@ class HaCluster:
                 self.state, self.watch, age_ms=self.now_ms, timings=self.timings
             ):
                 self.commit(failover)
+            steps, self._ready_since_ms = plan_handovers(
+                self.state,
+                self._ready_since_ms,
+                now_ms=self.now_ms,
+                age_ms=self.now_ms,
+                timings=self.timings,
+            )
+            for step in steps if has_quorum else ():
+                self.commit(step)
 
     def seconds_until_failover(self, name: str = "web", limit: int = 1000) -> int | None:
         """Run until the VM has another node, and return the time; None if it stays."""
@@ -185,6 +236,9 @@ class HaCluster:
     def _act_as_nodes(self) -> None:
         for node in sorted(set(self.names) - self.down):
             self.renew(node)
+            for vm in self.state.vms_on(node):
+                if vm.current_handover is not None:
+                    self.commit(ConfirmHandover(uuid=vm.uuid, id=vm.current_handover.id), node)
             for vm in self.state.vms_on(node) if self.replicates else ():
                 if not vm.recovering:
                     self.replicate(vm.name, **{replica.node: 0 for replica in vm.kept_standbys})

@@ -4,23 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.guard import decision
 from blixard.guard.messages import Instructions
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.ha import LeaseRecord, RenewLease
+from blixard.model.replicated.handover import HandoverRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha import arming as arming_plan
 from blixard.reconcile.ha import guard_link, lease_loop
+from blixard.reconcile.ha import handover as node_handover
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.scheduler.ha import expiry
 from blixard.scheduler.ha.timings import HaTimings
-from blixard.state.ha import arming, failover, leases
+from blixard.scheduler.placement import filters
+from blixard.state.ha import arming, failover, handover, leases
+from blixard.state.placement import capacity
 from tests.system.sim.ha.daemon import DaemonModel
 from tests.system.sim.ha.search import HaSearch
 from tests.system.sim.ha.world import Event, Storage
+from tests.system.sim.moves.cluster import VM
 from tests.system.sim.planted_model import ModelDefect
 
 
@@ -31,10 +39,16 @@ class HaDefect(ModelDefect):
     events: tuple[Event, ...] = ()
     has_watchdog: bool = True
     storage: Storage = Storage.REPLICAS
+    has_lost_storage: bool = False
+    breaks_liveness: bool = False
 
     def model_check(self) -> HaSearch:
         return HaSearch(
-            len(self.events), self.events, has_watchdog=self.has_watchdog, storage=self.storage
+            len(self.events),
+            self.events,
+            has_watchdog=self.has_watchdog,
+            storage=self.storage,
+            has_lost_storage=self.has_lost_storage,
         )
 
 
@@ -83,6 +97,21 @@ def _keep_instructions(instructions: Instructions, *_arguments: Any) -> Instruct
     return instructions
 
 
+def _start_despite_handover(self: LeaseLoop, vm: VmRecord) -> str:
+    return _start_blocker(self, replace(vm, handover=UNSET))
+
+
+def _any_handover(vm: VmRecord, handover_id: int) -> HandoverRecord:
+    return _require_handover(vm, vm.handover.id if vm.handover else handover_id)
+
+
+def _exited_once_killed(uuid: str, instructions: Instructions, status: Any) -> bool:
+    return node_handover.has_exited(
+        uuid, instructions, status and status._replace(alive=frozenset())
+    )
+
+
+_start_blocker, _require_handover = LeaseLoop.start_blocker, handover.require_handover
 _renewed, _renew, _disarm = leases.renewed, LeaseLoop._renew, LeaseLoop._disarm
 _ALLOW = _returning(None)
 
@@ -163,6 +192,59 @@ HA_DEFECTS = (
         "shutdown_outlasts_its_grace",
         ((lease_loop, "SHUTDOWN_LEASES", 25),),
         events=(Event.SHUTDOWN,),
+    ),
+    # Unhealthy hosts.
+    HaDefect(
+        "failover_to_an_unhealthy_node",
+        ((filters, "unhealthy_reason", _returning("")),),
+        events=(Event.TARGET_HEALTH,),
+    ),
+    HaDefect(
+        "handover_without_capacity",
+        ((capacity, "compute_blocker", _returning("")),),
+        events=(Event.TARGET_CAPACITY,),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "handover_without_a_confirmation",
+        ((handover, "HandoverRecord", partial(HandoverRecord, is_fenced=True)),),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "confirmation_before_the_guard_knows",
+        ((node_handover, "is_acknowledged", _returning(value=True)),),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "confirmation_before_the_exit",
+        ((lease_loop, "has_exited", _exited_once_killed),),
+        events=(Event.SLOW_EXIT,),
+        storage=Storage.SHARED,
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "start_during_a_handover",
+        ((LeaseLoop, "start_blocker", _start_despite_handover),),
+        events=(Event.POWER_LOSS,),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "failover_after_a_cancelled_handover",
+        ((handover, "without_handover", lambda vm: replace(vm, handover=UNSET)),),
+        events=(Event.DELAY, Event.TARGET_HEALTH),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "confirmation_of_an_earlier_handover",
+        ((handover, "require_handover", _any_handover),),
+        events=(Event.DELAY, Event.TARGET_HEALTH, Event.TARGET_HEALTH),
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "armed_without_a_target",
+        ((LeaseLoop, "_viable_vms", _returning(frozenset({VM}))),),
+        events=(Event.TARGET_CAPACITY,),
+        breaks_liveness=True,
     ),
     # The guard and libvirt's hook.
     HaDefect("guard_does_not_freeze", ((decision, "forbidden_guests", _only_lost),)),

@@ -24,6 +24,20 @@ def test_invariants_hold_for_a_power_loss_or_a_hung_guard() -> None:
     assert found.worlds > 5000
 
 
+@pytest.mark.parametrize("storage", [Storage.REPLICAS, Storage.SHARED], ids=["replicas", "shared"])
+@pytest.mark.parametrize(
+    "events",
+    [0, pytest.param(1, marks=[pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)])],
+)
+def test_invariants_hold_in_a_handover(storage: Storage, events: int) -> None:
+    assert HaSearch(events, storage=storage, has_lost_storage=True).run().exhaustive
+
+
+@pytest.mark.slow
+def test_vm_without_a_target_is_disarmed() -> None:
+    assert HaSearch(1, (Event.TARGET_HEALTH, Event.TARGET_CAPACITY)).run().exhaustive
+
+
 def test_guard_that_cannot_kill_gets_no_guest_on_a_shared_pool() -> None:
     assert HaSearch(0, storage=Storage.SHARED_OLD_GUARD).run().exhaustive
 
@@ -52,10 +66,12 @@ def test_invariants_hold_for_any_event(has_watchdog: bool) -> None:
     ],
     ids=lambda defect: defect.name,
 )
-def test_planted_bug_violates_safety(defect: HaDefect) -> None:
+def test_planted_bug_is_found(defect: HaDefect) -> None:
     violations = (
         "the guest runs on n1 and",
         "the VM fails over",
         "a process on n1 can still write",
     )
-    assert find_defect(defect).detail.startswith(violations)
+    assert find_defect(defect).detail.startswith(
+        "no terminal state" if defect.breaks_liveness else violations
+    )

@@ -32,6 +32,7 @@ class Step(Enum):
 
     PASS = "makes a pass"
     RENEW = "renews the lease"
+    CONFIRM = "checks its handovers"
     REPLY = "gets the reply to its renewal"
     STOP = "stops"
     SHUT_DOWN = "stops for a shutdown"
@@ -80,6 +81,7 @@ class _Loop(LeaseLoop):
         self.guard.acknowledged = node.daemon.acknowledged
         self.guard.refresh()
         self._vms.refresh(ports.state())
+        self._handovers.refresh(ports.state())
         self.frozen = self.guard.frozen_guests()
 
     def read_instructions(self) -> Instructions:
@@ -102,6 +104,10 @@ class _Loop(LeaseLoop):
                 super()._renew_if_due()
                 for work in self._spawned:
                     await work
+            elif step is Step.CONFIRM:
+                super()._confirm_handovers()
+                for work in self._spawned:
+                    await work
             elif step is Step.REPLY:
                 await self._receive_reply()
             else:
@@ -119,6 +125,9 @@ class _Loop(LeaseLoop):
 
     def _renew_if_due(self) -> None:
         """A renewal is a step of its own."""
+
+    def _confirm_handovers(self) -> None:
+        """A confirmation is a step of its own."""
 
     async def _renew(self, renewal: RenewLease, deadline: float) -> None:
         self._command, self._deadline = self._log.number(renewal), deadline
@@ -183,6 +192,8 @@ class DaemonModel:
         caught_up = node._replace(known=world.log, daemon=node.daemon._replace(is_caught_up=True))
         yield "n1 catches up with the log", self._with_node(world, caught_up)
         yield from self.proposing(world, Step.PASS)
+        if node.daemon.is_caught_up and self._log.vm(node.known).current_handover:
+            yield from self.proposing(world, Step.CONFIRM)
         yield from self._renewals(world)
         if node.daemon.renewal is not None:
             yield f"n1 {Step.REPLY.value}", world._replace(node=self._take(node, Step.REPLY).node)

@@ -13,11 +13,15 @@ from functools import lru_cache
 from blixard.model.ha import FencedBy, LeaseState
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import BanRenewals, ExpireLease, LiftBan
-from blixard.scheduler.ha import expiry, failover
+from blixard.model.replicated.handover import BeginHandover
+from blixard.model.vm_recovery import RecoverVm
+from blixard.scheduler.ha import expiry, failover, handover
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, Sighting
 from tests.system.sim.ha.log import HOME, NEWEST, Log
 from tests.system.sim.ha.world import TICK_SECONDS, Transition, World, powered_off
+from tests.system.sim.model_check import InvariantError
+from tests.system.sim.moves.cluster import VM
 
 _TICK_MS = TICK_SECONDS * 1000
 _NOW_MS = 1000 * _TICK_MS
@@ -66,6 +70,13 @@ class LeaderModel:
             *expiry.plan_expiries(state, watch, _TIMINGS),
             *failover.plan_failovers(state, watch, age_ms=1, timings=_TIMINGS),
         ]
+        if state.vms[VM].node == HOME:
+            commands += handover.plan_handovers(
+                state, {VM: 0}, now_ms=_NOW_MS, age_ms=1, timings=_TIMINGS
+            ).commands
+        moves_vm = any(isinstance(command, BeginHandover | RecoverVm) for command in commands)
+        if moves_vm and not self._log.has_target(number):
+            raise InvariantError("the VM fails over although no other node can run it")
         for query in expiry.plan_bmc_queries(state, watch, _TIMINGS):
             if not is_powered:
                 commands.append(

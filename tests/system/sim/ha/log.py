@@ -15,21 +15,24 @@ from blixard.model.pool import DiskLocation, PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcRecord, BmcSettings, BmcState
 from blixard.model.replicated.ha import BanRenewals, ExpireLease, LiftBan
+from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.model.standby import Protect
+from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import leases
 from blixard.state.tables import vms as vm_table
 from tests.support.storage.pools import with_safe_fencing
-from tests.system.sim.ha.world import World
+from tests.system.sim.ha.world import Event, World
 from tests.system.sim.model_check import InvariantError
 from tests.system.sim.moves.cluster import NODES, VM, States, first_state
 
 HOME = NODES[0]
 WALL_CLOCK_MS = 1
+_TOO_SMALL_MIB = 256
 OUTDATED, NEWEST = 0, 1
 """The only renewal numbers in the model. The rules compare renewals only for equality."""
 
@@ -51,6 +54,7 @@ class Log:
         self._commands: list[c.Body] = []
         self._numbers: dict[bytes, int] = {}
         self._apply = lru_cache(maxsize=None)(self._applied)
+        self.after_fault = lru_cache(maxsize=None)(self._after_fault)
         self._outdate = lru_cache(maxsize=None)(self._outdated)
 
     def vm(self, state: int) -> VmRecord:
@@ -78,6 +82,29 @@ class Log:
             return world._replace(log=result.state, silence=0, delayed=delayed)
         return world._replace(log=result.state)
 
+    def has_target(self, number: int) -> bool:
+        """Return whether the other nodes could run the VM, without asking the real planner."""
+        state = self.states[number]
+        return NODES[1] not in state.health and state.nodes[NODES[1]].memory_mib > _TOO_SMALL_MIB
+
+    def _after_fault(self, number: int, event: Event) -> int:
+        """Return the state after the nodes have reported a fault, or its end."""
+        state, first = self.states[number], self.states[self.states.first]
+        if event is Event.STORAGE_LOSS:
+            return self.states.number(_without_storage(state), number)
+        for name in NODES[1:]:
+            if event is Event.TARGET_CAPACITY:
+                node = first.nodes[name]
+                if state.nodes[name] == node:
+                    node = replace(node, memory_mib=_TOO_SMALL_MIB)
+                state = vm_table.with_nodes(state, state.nodes.insert(name, node))
+            elif name in state.health:
+                state = replace(state, health=state.health.remove(name))
+            else:
+                hung = NodeHealth(hypervisor="hung")
+                state = replace(state, health=state.health.insert(name, hung))
+        return self.states.number(state, number)
+
     def _applied(self, number: int, command: int) -> Commit:
         body, before = self._commands[command], self.states[number]
         result = self.states.after_request(number, body)
@@ -95,7 +122,7 @@ class Log:
         body = self._commands[command]
         if isinstance(body, ExpireLease | BanRenewals | LiftBan):
             return self.number(replace(body, renewal=OUTDATED))
-        if isinstance(body, RecoverVm):
+        if isinstance(body, RecoverVm) and body.expired_renewal is not UNSET:
             return self.number(replace(body, expired_renewal=OUTDATED))
         return command
 
@@ -106,6 +133,16 @@ def _check_failover(before: ClusterState, body: RecoverVm) -> None:
         raise InvariantError("the VM fails over to a replica that is older than max_loss")
     if before.ha_disarmed:
         raise InvariantError("the VM fails over although the cluster is disarmed")
+
+
+def _without_storage(state: ClusterState) -> ClusterState:
+    """Change only the reports. The guest keeps running, which is the worst case for safety."""
+    vm = state.vms[VM]
+    if (pool := state.pools.get("nas")) is not None:
+        reports = pool.reports | {HOME: replace(pool.reports[HOME], problem="not mounted")}
+        return replace(state, pools=state.pools.insert("nas", replace(pool, reports=reports)))
+    state = vm_table.put(state, replace(vm, report=replace(vm.report, state=VmState.PAUSED)))
+    return replace(state, health=state.health.insert(HOME, NodeHealth(disk_errors=(VM,))))
 
 
 def _first_state(may_power_off: bool) -> ClusterState:

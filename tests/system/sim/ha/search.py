@@ -41,11 +41,13 @@ class HaSearch(ModelCheck[World]):
 
     Safety: the guest never runs on n1 once the log has given the VM to another node, which may
     start its copy at any moment. Liveness: from every world, the daemon and the guard can get the
-    guest running and armed again, or end the old guest, without a reset or a failover.
+    guest running and armed again, or end the old guest, without a reset or a failover. A VM that no
+    other node could run must end up disarmed, and a handover must end up confirmed.
 
     On a shared pool, not even a frozen process may be left, because it may have a write under way.
 
     :param has_watchdog: if false, n1 has no watchdog, and the leader may cut its power instead.
+    :param has_lost_storage: whether n1 has lost the VM's storage from the start, without an event.
     """
 
     def __init__(
@@ -55,6 +57,7 @@ class HaSearch(ModelCheck[World]):
         *,
         has_watchdog: bool = True,
         storage: Storage = Storage.REPLICAS,
+        has_lost_storage: bool = False,
     ) -> None:
         self._storage = storage
         self._is_shared = storage is not Storage.REPLICAS
@@ -65,6 +68,8 @@ class HaSearch(ModelCheck[World]):
         self._daemon = DaemonModel(log, self._runner, self._delay)
         self._leader = LeaderModel(log, self._delay)
         first = log.states.first
+        if has_lost_storage:
+            first = log.after_fault(first, Event.STORAGE_LOSS)
         super().__init__(World(first, Node(first, has_watchdog=has_watchdog), events))
 
     def run(self, depth: int = DEPTH_MAX) -> SearchResult:
@@ -98,8 +103,11 @@ class HaSearch(ModelCheck[World]):
             return False
         if vm.node != HOME:
             return world.guest is Guest.OFF
+        if vm.current_handover is not None:
+            return vm.is_handed_over and world.guest is Guest.OFF
         blocker = arming_blocker(self._log.states[world.log], vm, WALL_CLOCK_MS)
         can_arm = not blocker and self._storage is not Storage.SHARED_OLD_GUARD
+        can_arm = can_arm and self._log.has_target(world.log)
         return world.guest is Guest.RUNNING and vm.is_armed == can_arm
 
     def _ticks(self, world: World) -> Iterator[Transition]:
@@ -146,6 +154,8 @@ class HaSearch(ModelCheck[World]):
         if vm.node == HOME:
             is_disarmed = self._log.states[world.log].ha_disarmed
             yield Event.SWITCH, "", self._request(world, SetHaArmed(armed=is_disarmed))
+            for event in (Event.STORAGE_LOSS, Event.TARGET_HEALTH, Event.TARGET_CAPACITY):
+                yield event, "", world._replace(log=self._log.after_fault(world.log, event))
             replicas = tuple(
                 replace(replica, taken_at_ms=0 if replica.taken_at_ms else -_DAY_MS)
                 for replica in vm.kept_standbys

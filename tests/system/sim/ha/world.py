@@ -35,6 +35,9 @@ class Event(Enum):
     DELAY = "a command is delayed"
     REPLICA_LAG = "the replicas fall behind or catch up"
     SWITCH = "an operator disarms or arms the cluster"
+    STORAGE_LOSS = "n1 reports that it has lost the VM's storage"
+    TARGET_HEALTH = "the other nodes become unhealthy or recover"
+    TARGET_CAPACITY = "the other nodes run out of memory or regain it"
 
 
 class Storage(Enum):

@@ -1,0 +1,85 @@
+"""Finds the VMs that are down because of a fault of their host, although the host is up. Pure."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from blixard.model.ha import HaMode
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.failover import has_shut_itself_down
+from blixard.state.indexes import node_load
+from blixard.state.nodes.health import health_of, unhealthy_reason
+from blixard.state.pools.disks import disks_of, unavailable_message
+
+_OFF = frozenset({VmState.CREATING, VmState.STOPPED, VmState.FAILED})
+_HANGS = "does not respond"
+
+
+def should_run(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether neither an operator nor the guest itself has stopped or paused the VM."""
+    return vm.power is Power.RUNNING and not (vm.deleting or has_shut_itself_down(state, vm))
+
+
+def is_guest_off(vm: VmRecord) -> bool:
+    """Return whether the guest had no process at its node's last report."""
+    return vm.report.state in _OFF
+
+
+def vm_fault(state: ClusterState, vm: VmRecord) -> str:
+    """Return why a VM that should run does not work on its node but might on another node, or ''.
+
+    A guest that keeps running while libvirtd hangs or the data disk is full has no fault.
+    """
+    if vm.moving is not UNSET or not should_run(state, vm):
+        return ""
+    if reason := pool_fault(state, vm):
+        return reason
+    if has_disk_error(state, vm) and not vm.location.is_shared:
+        return f"a disk error on node {vm.node} has paused the guest ({vm.report.message})"
+    if vm.current_attempt is not None and vm.state is VmState.FAILED:
+        return f"the guest failed to start on node {vm.node} ({vm.report.message})"
+    return unhealthy_reason(state, vm.node) if is_guest_off(vm) else ""
+
+
+def has_disk_error(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the guest is paused by a disk error."""
+    return vm.report.state is VmState.PAUSED and vm.uuid in health_of(state, vm.node).disk_errors
+
+
+def pool_fault(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM's node has lost one of the VM's pools, or ''."""
+    problems = _pool_problems(state, vm).items()
+    return next((unavailable_message(pool, vm.node, problem) for pool, problem in problems), "")
+
+
+def has_hung_pool(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether a pool of the VM hangs on its node. A killed guest then cannot exit."""
+    return any(_HANGS in problem for problem in _pool_problems(state, vm).values())
+
+
+def is_reset_harmless(state: ClusterState, node: str) -> bool:
+    """Return whether all guests of a node have high availability, and are down already."""
+    vms = (state.vms[uuid] for uuid in state.vms_by_node.get(node, ()))
+    return all(
+        vm.spec.ha is HaMode.RESTART and (vm.current_handover or vm_fault(state, vm))
+        for vm in vms
+        if node_load.is_on(vm, state.operations)
+    )
+
+
+def stopped_at_ms(vm: VmRecord) -> int:
+    """Return since when the guest is known to have written nothing; 0 if it may still write."""
+    attempt = vm.current_attempt
+    if attempt is not None and (vm.recovering or vm.state is VmState.FAILED):
+        return attempt.failed_at_ms
+    return vm.since_ms if vm.state in {VmState.PAUSED, VmState.FAILED} else 0
+
+
+def _pool_problems(state: ClusterState, vm: VmRecord) -> dict[str, str]:
+    names = (disk.location.pool for disk in disks_of(state, vm)) if state.pools else ()
+    reports = {
+        name: state.pools[name].reports.get(vm.node) for name in names if name in state.pools
+    }
+    return {name: report.problem for name, report in reports.items() if report and report.problem}

@@ -1,0 +1,158 @@
+"""Decides when a VM that is down on a reachable node fails over, and where to. Pure.
+
+The leader begins a *handover*, the VM's node ends the guest and confirms that, and the leader then
+fails the VM over. A handover begins only while the VM has a target, because ending a guest that
+cannot start elsewhere would only lose its memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated.commands import NODE_HEALTH_LEVEL
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, HandoverRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm_recovery import RecoverVm
+from blixard.scheduler.ha import faults
+from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
+from blixard.scheduler.ha.failover import Assignment, after_failover, choose_target, in_start_order
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import level_blocker
+from blixard.state.ha.handover import busy_reason
+from blixard.state.liveness import unreachable_reason
+
+HandoverCommand = BeginHandover | CancelHandover | RecoverVm
+
+
+class HandoverPlan(NamedTuple):
+    """The commands that are due, and the input for the next call of `plan_handovers`.
+
+    `ready_since_ms` says, by UUID, since when each VM has had both a fault and a target.
+    """
+
+    commands: list[HandoverCommand]
+    ready_since_ms: dict[str, int]
+
+
+def handover_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM's node cannot be asked to end the guest now, or ''."""
+    return (
+        level_blocker(state, NODE_HEALTH_LEVEL)
+        or _guard_blocker(state, vm.node)
+        or busy_reason(state, vm)
+    )
+
+
+def begin_command(state: ClusterState, vm: VmRecord, *, is_automatic: bool) -> BeginHandover:
+    """Return the command that begins the handover of a VM with a fault."""
+    return BeginHandover(
+        uuid=vm.uuid,
+        expect_revision=vm.revision,
+        expect_since_ms=vm.since_ms,
+        reason=faults.vm_fault(state, vm),
+        is_automatic=is_automatic,
+        stopped_at_ms=faults.stopped_at_ms(vm),
+    )
+
+
+def assign_down_vm(
+    state: ClusterState, vm: VmRecord, *, age_ms: int, timings: HaTimings
+) -> Assignment:
+    """Return the target of a highly available VM that has a fault or is being handed over."""
+    handover = vm.current_handover
+    reason = cluster_brake(state, LeaseWatch())
+    if handover is None:
+        reason = reason or handover_blocker(state, vm) or _hung_pool_blocker(state, vm)
+    # Trying the next node continues the same failover, and each node is tried only once.
+    if handover is None and vm.current_attempt is None:
+        reason = reason or vm_brake(vm, age_ms, timings)
+    if reason:
+        return Assignment(vm, reason=reason)
+    stopped_at_ms = handover.stopped_at_ms if handover else faults.stopped_at_ms(vm)
+    if not stopped_at_ms and (lease := state.leases.get(vm.node)):
+        # The guest may write until it is ended. Allow for that time beforehand, so that the replica
+        # does not turn out to be too old once the guest is gone.
+        stopped_at_ms = lease.renewed_at_ms + (0 if handover else lease.lease_ms // 3)
+    return choose_target(state, vm, stopped_at_ms)
+
+
+def plan_handovers(
+    state: ClusterState,
+    ready_since_ms: Mapping[str, int],
+    *,
+    now_ms: int,
+    age_ms: int,
+    timings: HaTimings,
+) -> HandoverPlan:
+    """Return the next step of each handover. The leader may propose them concurrently.
+
+    :param now_ms: the leader's monotonic clock.
+    :param age_ms: the current time on the cluster's monotonic clock (`ClusterState.age_ms`).
+    """
+    plan = HandoverPlan([], {})
+    for vm in _down_vms(state):
+        assignment = assign_down_vm(state, vm, age_ms=age_ms, timings=timings)
+        if (handover := vm.current_handover) is not None:
+            is_overdue = age_ms - handover.age_ms >= timings.handover_timeout_ms
+            if step := _next_step(state, assignment, handover, is_overdue=is_overdue):
+                plan.commands.append(step)
+        elif assignment.target:
+            since_ms = plan.ready_since_ms[vm.uuid] = ready_since_ms.get(vm.uuid, now_ms)
+            wait_ms = timings.next_node_ms if vm.current_attempt else timings.fault_grace_ms
+            if now_ms - since_ms >= wait_ms:
+                plan.commands.append(begin_command(state, vm, is_automatic=True))
+        state = after_failover(state, assignment)
+    return plan
+
+
+def _down_vms(state: ClusterState) -> list[VmRecord]:
+    """Return the VMs in the order in which they get capacity: those already being ended first."""
+    suspects = set(state.health)
+    for pool in state.pools.values():
+        suspects.update(node for node, report in pool.reports.items() if report.problem)
+    vms = (
+        vm
+        for vm in state.vms.values()
+        if vm.handover or vm.failover_attempt or vm.node in suspects
+        if vm.current_handover or (vm.spec.ha is HaMode.RESTART and faults.vm_fault(state, vm))
+    )
+    return sorted(in_start_order(state, vms), key=lambda vm: vm.current_handover is None)
+
+
+def _next_step(
+    state: ClusterState, assignment: Assignment, handover: HandoverRecord, *, is_overdue: bool
+) -> CancelHandover | RecoverVm | None:
+    vm = assignment.vm
+    cancel = CancelHandover(uuid=vm.uuid, id=handover.id)
+    if not handover.is_automatic:
+        # The operator's request performs the failover, unless that request was interrupted.
+        return cancel if is_overdue else None
+    if vm.deleting or vm.spec.ha is not HaMode.RESTART or not assignment.target:
+        return cancel
+    if handover.is_fenced:
+        return RecoverVm(uuid=vm.uuid, expect_revision=vm.revision, node=assignment.target)
+    is_pointless = _guard_blocker(state, vm.node) or not faults.vm_fault(state, vm)
+    return cancel if is_overdue and is_pointless else None
+
+
+def _guard_blocker(state: ClusterState, node: str) -> str:
+    lease = state.leases.get(node)
+    if lease is None or not lease.guard or lease.state is not LeaseState.ACTIVE:
+        return f"node {node} has no active guard that could end the guest"
+    return unreachable_reason(state, node)
+
+
+def _hung_pool_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Leave a guest alone if it could not exit. It then continues when the pool responds again."""
+    if faults.is_guest_off(vm) or not faults.has_hung_pool(state, vm):
+        return ""
+    reason = f"only a reset of host {vm.node} can end a guest on a hung pool"
+    if not (vm.location.is_shared and vm.is_armed):
+        return reason
+    return (
+        "" if faults.is_reset_harmless(state, vm.node) else f"{reason}, and other guests run there"
+    )

@@ -1,0 +1,55 @@
+"""Warns that a long live migration suspends the protection of a replicated VM. Pure.
+
+libvirt cannot export a checkpoint of a guest that is migrating, so the replicas age meanwhile. The
+VM's `max_loss` still applies, because it is the owner's limit on lost data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from blixard.model.ha import HaMode
+from blixard.model.operation import MigrationWay, OperationRecord, PlannedWay, StepRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.migration.estimate import estimate_migration, memory_bytes
+from blixard.scheduler.placement.replica_warnings import format_vm_names
+from blixard.state.cluster import ClusterState
+
+
+def protected_seconds(vm: VmRecord) -> int | None:
+    """Return how long a migration can take without disarming the VM; None for any duration."""
+    if vm.spec.ha is not HaMode.RESTART or vm.location.is_shared:
+        return None
+    return max(vm.spec.allowed_loss_seconds - vm.spec.protect.every_seconds, 0)
+
+
+def migration_warnings(state: ClusterState, operation: OperationRecord) -> Iterator[str]:
+    """Yield the warning for a planned migration, whose `progress` has the size of the disks."""
+    vm = state.vms[operation.vm]
+    if operation.way is not MigrationWay.LIVE or (limit := protected_seconds(vm)) is None:
+        return
+    total_bytes = operation.progress.bytes_total + memory_bytes(state, operation)
+    seconds = estimate_migration(state, operation, total_bytes).seconds
+    warning = (
+        f"replication pauses during the migration, so high availability may stop protecting VM "
+        f"{vm.name} after {limit} s"
+    )
+    if seconds <= limit:
+        yield warning
+        return
+    needed = 2 * seconds + vm.spec.protect.every_seconds
+    yield (
+        f"{warning}, and the migration needs about {seconds} s: to accept a larger data loss "
+        f"instead, run 'blixard vm update {vm.name} --max-loss {needed}s'"
+    )
+
+
+def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
+    """Yield one warning for all live migrations of a drain or another multi-VM plan."""
+    vms = (state.vms[step.vm] for step in steps if step.way is PlannedWay.LIVE)
+    limits = {vm.name: limit for vm in vms if (limit := protected_seconds(vm)) is not None}
+    if limits:
+        yield (
+            "replication pauses during a migration, so high availability may stop protecting "
+            f"{format_vm_names(limits)} during a migration of more than {min(limits.values())} s"
+        )

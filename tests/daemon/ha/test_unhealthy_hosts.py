@@ -1,0 +1,159 @@
+"""A hung hypervisor, a full data disk and a lost pool, between three daemons in one process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from blixard.client.aio import AsyncClient
+from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake import FakeBackend
+from blixard.hypervisor.fake.domains import NO_SPACE_REASON
+from blixard.model.errors import BlixardError, Code
+from blixard.model.ha import HaMode
+from blixard.model.pool import PoolSpec
+from blixard.model.vm import Power, VmSpec, VmState
+from blixard.model.vm_recovery import OldDiskState
+from blixard.reconcile.host import full_disk_loop, health_loop, pool_loop
+from blixard.scheduler.ha.timings import HaTimings
+from tests.daemon.ha.test_self_fencing import create_armed_vm
+from tests.daemon.migration.test_migration import settings
+from tests.support.clusters.seed_node import SeedNode
+from tests.support.programs.daemon import scratch_directory
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+@dataclass
+class Hosts:
+    """Three nodes, and the replicated VM web1 on node2. The nodes in `full` have no free space."""
+
+    root: Path
+    client: AsyncClient
+    daemons: dict[str, Daemon]
+    full: set[str]
+    uuid: str
+
+    def backend(self, node: str) -> FakeBackend:
+        runtime = self.daemons[node].runtime
+        assert runtime is not None and isinstance(runtime.node_ctx.hypervisor, FakeBackend)
+        return runtime.node_ctx.hypervisor
+
+    async def until_faults(self, name: str, *faults: str) -> None:
+        await until(
+            self.client.nodes,
+            f"{name} reports {faults}",
+            holds=lambda reply: {node.name: node.faults for node in reply.nodes}[name] == faults,
+        )
+
+    async def until_running(self, name: str, *nodes: str) -> None:
+        await until(
+            lambda: self.client.vm(name),
+            f"{name} runs on one of {nodes}",
+            holds=lambda vm: vm.node in nodes and vm.status.state is VmState.RUNNING,
+        )
+
+    async def fill_disk(self) -> None:
+        self.full.add("node2")
+        await self.backend("node2").fail_disk_read(self.uuid, NO_SPACE_REASON)
+        await until(
+            self.client.ha_status,
+            "web1 is down",
+            holds=lambda status: "no space left" in status.vms[0].message,
+        )
+
+
+@pytest.fixture
+async def hosts(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
+    full, statvfs = set[str](), os.statvfs
+
+    def statvfs_of_node(path: Path) -> os.statvfs_result:
+        stats = statvfs(path)
+        is_full = full.intersection(str(path).split("/"))
+        return os.statvfs_result((*stats[:3], 0, 0, *stats[5:])) if is_full else stats
+
+    monkeypatch.setattr(os, "statvfs", statvfs_of_node)
+    for loop in (health_loop, full_disk_loop, pool_loop):
+        monkeypatch.setattr(loop, "INTERVAL_SECONDS", 0.2)
+    monkeypatch.setattr(
+        "blixard.daemon.cluster.leader_loops.timings_for_lease",
+        lambda lease_ms: HaTimings(fault_grace_ms=0, next_node_ms=0),
+    )
+    async with AsyncExitStack() as stack:
+        root = stack.enter_context(scratch_directory())
+        first = SeedNode(root, settings=settings(root, "node1"))
+        await first.start()
+        stack.push_async_callback(first.daemon.stop)
+        daemons = {"node1": first.daemon}
+        for name in ("node2", "node3"):
+            token = root / f"{name}.token"
+            token.write_text(await first.token())
+            token.chmod(0o600)
+            joining = {"join": (first.address(),), "join_token_file": str(token)}
+            daemons[name] = Daemon(settings(root, name, **joining))
+            await daemons[name].start()
+            stack.push_async_callback(daemons[name].stop)
+        client = await stack.enter_async_context(AsyncClient(f"unix://{root}/node1/api.sock"))
+        running = Hosts(root, client, daemons, full, await create_armed_vm(client, root, "node2"))
+        await running.until_running("web1", "node2")
+        yield running
+        await client.set_ha_armed(False)
+        await until(client.ha_status, holds=lambda status: not any(vm.armed for vm in status.vms))
+
+
+async def test_guest_on_a_full_disk_resumes_or_is_recovered(hosts: Hosts) -> None:
+    client = hosts.client
+    plan = await client.migrate_vm("web1", "node3", dry_run=True)
+    assert any("may stop protecting VM web1" in note for note in plan.notes)
+    await client.set_ha_armed(False)
+    await hosts.fill_disk()
+    await hosts.until_faults("node2", health_loop.DISK_FULL)
+    hosts.full.clear()
+    await hosts.until_running("web1", "node2")
+    await hosts.until_faults("node2")
+
+    await hosts.fill_disk()
+    with pytest.raises(BlixardError, match="run 'blixard vm recover web1'"):
+        await client.migrate_vm("web1", "node3")
+    await client.recover_vm("web1")
+    await hosts.until_running("web1", "node1", "node3")
+    (old_disk,) = await until(
+        client.old_disks, holds=lambda disks: disks[0].state is OldDiskState.KEPT
+    )
+    assert not old_disk.split_brain_at_ms
+    assert await hosts.backend("node2").observe(hosts.uuid) is None
+
+
+@pytest.mark.smoke
+async def test_vm_leaves_a_lost_pool_and_then_a_hung_hypervisor(hosts: Hosts) -> None:
+    client, path = hosts.client, hosts.root / "nas"
+    await client.delete_vm("web1", force=True)
+    path.mkdir()
+    await client.set_pool(PoolSpec(name="nas", path=str(path), shared=True, plain_directory=True))
+    await until(
+        lambda: client.pool("nas"), holds=lambda pool: not any(n.problem for n in pool.nodes)
+    )
+    spec = VmSpec(name="db", image="tiny:1", memory_mib=128, pool="nas", ha=HaMode.RESTART)
+    uuid = (await client.create_vm(spec, power=Power.RUNNING, on_node="node2")).uuid
+    await hosts.until_running("db", "node2")
+    await until(client.ha_status, holds=lambda status: status.vms[0].target == "node1")
+    calls = set()
+
+    def hang_once_the_vm_arrives(operation: str, called: str) -> BlixardError | None:
+        calls.add(called)
+        return BlixardError(Code.UNAVAILABLE, "timed out") if uuid in calls else None
+
+    hosts.backend("node1").faults.failure = hang_once_the_vm_arrives
+    for token in path.rglob("node2*"):
+        token.unlink()
+    await hosts.until_running("db", "node3")
+    await hosts.until_faults("node1", health_loop.HYPERVISOR_DOWN)
+    hosts.backend("node1").faults.failure = lambda operation, called: None
+    await hosts.until_faults("node1")
+    await until(client.old_disks, "both nodes have cleaned up", holds=lambda disks: not disks)
