@@ -11,12 +11,15 @@ import pytest
 from blixard.model.ha import HaState
 from blixard.model.pool import PoolSpec
 from blixard.model.standby import Protect
-from tests.system.lab.ha.cluster import HaCluster, ha_cluster, wait_for
+from blixard.model.vm import VmState
+from tests.system.lab.ha.cluster import TIMEOUT_SECONDS, Guest, HaCluster, ha_cluster, wait_for
 from tests.system.lab.moves.host import Host
+from tests.system.lab.test_cluster import DATA, ON_A_SMALL_DISK
+from tests.system.lab.test_pools import take_snapshot
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
-MOUNT, DATA = "/mnt/pool", "/var/lib/blixard"
+MOUNT = "/mnt/pool"
 
 
 @pytest.fixture(scope="module")
@@ -86,3 +89,41 @@ def test_vm_leaves_a_lost_mount_and_then_a_hung_libvirtd(cluster: HaCluster) -> 
     counters = [line.counter for line in cluster.lines(guest)]
     assert counters == sorted(counters), "an acknowledged write was lost"
     cluster.check_kept_memory(bystanders)
+
+
+def fill_data_disk(cluster: HaCluster, guest: Guest, snapshot: str) -> None:
+    """Fill the disk right after a snapshot, so that the guest's next writes need new space."""
+    client = cluster.client
+    cluster.wait_protected([guest])
+    client.pause_vm(guest.name)
+    wait_for(lambda: client.vm(guest.name).status.state is VmState.PAUSED, "the guest is paused")
+    take_snapshot(cluster, guest, snapshot)
+    cluster.hosts[guest.node].run("dd", "if=/dev/zero", f"of={DATA}/filler", "bs=64k", check=False)
+    client.resume_vm(guest.name)
+    wait_for(lambda: "no space left" in cluster.status(guest).message, "the guest is down")
+    assert cluster.status(guest).state is HaState.FAILING_OVER, cluster.status(guest)
+    wait_for(lambda: faults(cluster, guest.node) == ("the data disk is full",), "it is unhealthy")
+
+
+def test_guest_on_a_full_data_disk_resumes_or_fails_over(cluster: HaCluster) -> None:
+    *_, host = cluster.hosts.values()
+    host.run("sh", "-c", ON_A_SMALL_DISK.replace("100m", "512m"), seconds=TIMEOUT_SECONDS)
+    cluster.reset()
+    (guest,) = cluster.create_guests(
+        [host.name], protect=Protect(copies=1, every_seconds=10), max_loss_seconds=150
+    )
+    fill_data_disk(cluster, guest, "first")
+    process = host.find("qemu-system", guest.uuid)
+    host.run("rm", f"{DATA}/filler")
+    cluster.wait_protected([guest])
+    assert host.find("qemu-system", guest.uuid) == process, "the guest has kept its memory"
+
+    fill_data_disk(cluster, guest, "second")
+    down_at = time.time()
+    # The record has no lines from the first host, whose console log is on the small disk.
+    first, *_ = wait_for(lambda: cluster.lines(guest), "the guest boots on another host")
+    print(f"boot {first.second - down_at:.0f} s after the report of the disk error")
+    assert first.host != host.name
+    assert not host.find("qemu-system", guest.uuid)
+    host.run("rm", f"{DATA}/filler")
+    cluster.wait_old_disks([guest])
