@@ -95,13 +95,12 @@ def decide(
     forbidden = forbidden_guests(instructions, now)
     running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
     kill = guests_to_kill(instructions, forbidden).intersection(processes)
-    unfenced = unfenced_guests(instructions, running, kill)
     if UNIDENTIFIED in processes:
-        unfenced |= forbidden & instructions.shared
+        kill |= forbidden & instructions.shared  # The process may belong to any of these guests.
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,
         kill=kill,
-        feed=may_feed(instructions, unfenced, now),
+        feed=may_feed(instructions, unfenced_guests(instructions, running, kill), now),
         frozen=forbidden,
     )

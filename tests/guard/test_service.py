@@ -13,6 +13,7 @@ from blixard.guard.files import GuardFiles
 from blixard.guard.messages import Instructions, WatchdogRequest
 from blixard.guard.processes import GuestProcess, QemuProcesses, combined_state
 from blixard.guard.service import Guard
+from tests.support.storage.fuse_mount import fuse_mount, needs_fuse
 from tests.support.vm.guard import RecordingWatchdog, StandInGuest, stand_in_guests
 from tests.support.waiting import wait_until
 
@@ -250,3 +251,27 @@ def test_process_with_a_reused_pid_is_not_signalled(start_guest: StartGuest) -> 
 )
 def test_process_is_stopped_once_no_thread_can_run(threads: str, state: ProcessState) -> None:
     assert combined_state([letter.encode() for letter in threads]) is state
+
+
+@needs_fuse
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_guest_that_was_killed_earlier_and_hangs_on_its_pool_is_not_fenced(
+    host: Host, start_guest: StartGuest, tmp_path: Path, is_lost: bool
+) -> None:
+    with fuse_mount(tmp_path / "pool") as mount:
+        (mount.backing / "disk").touch()
+        guest = start_guest(disk=mount.path / "disk")
+        mount.hang()
+        guest.process.kill()
+        command_line = Path(f"/proc/{guest.process.pid}/cmdline")
+        wait_until(lambda: not command_line.read_bytes(), "the process is exiting")
+        if is_lost:
+            host.instruct(lost=(guest,), shared=(guest,))
+            assert host.guard.status.alive == {guest.uuid}
+        else:
+            host.instruct(guest, shared=(guest,))
+        assert host.check_feeds()
+        host.now += 30
+        assert not host.check_feeds()
+        mount.resume()
+        wait_until(host.check_feeds, "the process has exited")

@@ -11,14 +11,16 @@ from uuid import uuid4
 
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
+NO_DISK = Path("/dev/null")
+
 
 class StandInGuest:
-    """A waiting shell that has QEMU's program name and the option ``-uuid``."""
+    """A waiting shell that has QEMU's program name, the option ``-uuid`` and an open disk."""
 
-    def __init__(self, program: Path, uuid: str) -> None:
+    def __init__(self, program: Path, uuid: str, disk: Path = NO_DISK) -> None:
         self.uuid = uuid
         self.process = subprocess.Popen(
-            [program, "-c", "echo; read line", "-uuid", uuid],
+            [program, "-c", 'exec 3<"$2"; echo; read line', "-uuid", uuid, disk],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
@@ -37,8 +39,8 @@ def stand_in_guests(directory: Path) -> Iterator[Callable[..., StandInGuest]]:
     program.symlink_to("/bin/sh")
     guests: list[StandInGuest] = []
 
-    def start(uuid: str = "") -> StandInGuest:
-        guests.append(StandInGuest(program, uuid or str(uuid4())))
+    def start(uuid: str = "", disk: Path = NO_DISK) -> StandInGuest:
+        guests.append(StandInGuest(program, uuid or str(uuid4()), disk))
         return guests[-1]
 
     try:
