@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from datetime import UTC, datetime, timedelta
 
 import structlog
 from msgspec.structs import replace
@@ -111,11 +112,28 @@ class DiskMover:
         await ports.read_index()
         return True
 
+    def _is_due(self, disk: StoredDisk) -> bool:
+        # A new request clears the error, and so ends the delay.
+        retry_at = self._retry_at.get((disk.ref.uuid, disk.requested_pool), 0.0)
+        return not disk.location.error or time.monotonic() >= retry_at
+
+    def _back_off(self, disk: StoredDisk, failure: BlixardError) -> str:
+        """Delay the next attempt to move a disk, and return the error for the disk's status."""
+        is_transient = failure.code in TRANSIENT_CODES
+        delay = WAIT_SECONDS if is_transient else RETRY_SECONDS
+        self._retry_at[disk.ref.uuid, disk.location.target or ""] = time.monotonic() + delay
+        if is_transient:
+            return failure.message
+        due = datetime.now(UTC) + timedelta(seconds=delay)
+        return (
+            f"{failure.message} (next attempt at {due:%H:%M} UTC; to retry now, request the disk's "
+            "current pool and then the new pool again)"
+        )
+
     async def _move(self, disk: StoredDisk, vm: VmRecord | None) -> bool:
         """Move a disk if that is possible now. Return whether the state has changed."""
         ports, target = self._ports, disk.requested_pool
-        is_due = time.monotonic() >= self._retry_at.get((disk.ref.uuid, target), 0.0)
-        if not is_due or move_blocker(ports.state(), disk, vm):
+        if not self._is_due(disk) or move_blocker(ports.state(), disk, vm):
             return False
         if await ports.pools.blocker([disk.location.pool, target]):
             return False
@@ -162,9 +180,7 @@ class DiskMover:
             moved = await ports.backend.move_disk(move, progress.update)
         except BlixardError as failure:
             _log.warning("failed to move a disk", disk=disk.description, error=str(failure))
-            delay = WAIT_SECONDS if failure.code in TRANSIENT_CODES else RETRY_SECONDS
-            self._retry_at = {(disk.ref.uuid, target): time.monotonic() + delay}
-            error = failure.message
+            error = self._back_off(disk, failure)
             moved = await ports.backend.move_disk(replace(move, may_start=False), _cancel)
         end = EndDiskMove(
             disk=disk.ref, turn=disk.location.turn, moved=moved, error="" if moved else error

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from blixard.model.pool import DiskLocation, PoolRecord, describe_pool
+from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.pools import DiskRef
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import MIB, VolumeRecord
@@ -94,6 +96,13 @@ def is_shared(state: ClusterState, pool: str) -> bool:
 def new_location(state: ClusterState, pool: str) -> DiskLocation | UnsetType:
     """Return the location of a new disk, as its record stores it."""
     return DiskLocation(pool=pool, is_shared=is_shared(state, pool)) if pool else UNSET
+
+
+def after_new_request(location: DiskLocation | UnsetType, level: int) -> DiskLocation | UnsetType:
+    """Return a disk's location without the error of a move that an earlier request asked for."""
+    if location is UNSET or level < POOL_FENCING_LEVEL:
+        return location
+    return replace(location, error="")
 
 
 def has_shared_disk(state: ClusterState, vm: VmRecord) -> bool:

@@ -25,6 +25,7 @@ from blixard.state.network import security_groups
 from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
+from blixard.state.pools.disks import after_new_request
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, clones, crashes, forwards, permits, tenant_transfer
 from blixard.state.vm.snapshots import volume_change_blocker
@@ -127,6 +128,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         cdrom_sha256=_cdrom_sha256(vm, body),
         drivers_sha256=body.drivers_after(vm),
     )
+    if body.spec.pool != vm.spec.pool:
+        changed = replace(changed, root_location=after_new_request(vm.root_location, command.level))
     disc_changed = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
     if disc_changed and command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_image_references(state, vm, changed)

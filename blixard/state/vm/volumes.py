@@ -15,7 +15,7 @@ from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
-from blixard.state.pools.disks import access_blocker
+from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.replication.detached_volumes import without_reattached
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
@@ -43,7 +43,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
             field="size_mib",
         )
     if body.pool is not UNSET:
-        volume = replace(volume, pool=body.pool or UNSET)
+        location = after_new_request(volume.file_location, command.level)
+        volume = replace(volume, pool=body.pool or UNSET, file_location=location)
         if body.size_mib == volume.size_mib:
             # Increase the VM's revision so that its node reconciles the VM and moves the volume.
             if (vm := state.vm_by_volume(volume.name)) is not None:

@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolSpec
+from blixard.model.pool import DiskLocation, PoolSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.state import codec
@@ -170,3 +171,38 @@ async def test_a_hung_pool_stalls_only_its_own_vms(
         mount.resume()
         for name in names:
             await node.wait(name, WaitCondition.RUNNING)
+
+
+async def test_a_failed_move_waits_until_it_is_requested_again(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await put(node)
+    await node.apply(image="tiny", disks=VOLUME)
+    await node.wait("web1", WaitCondition.DEFINED)
+    attempts: list[str] = []
+
+    async def copy_to_full_pool(move: DiskMove, on_progress: object) -> bool:
+        if not move.may_start:
+            return False
+        attempts.append(move.target)
+        raise BlixardError(Code.FAILED_PRECONDITION, "the copy failed")
+
+    async def request(pool: str) -> None:
+        await node.apply(pool=pool)
+        await node.call("VolumeService/ApplyVolume", r.ApplyVolumeRequest(name="data", pool=pool))
+
+    def locations() -> list[DiskLocation]:
+        return [disk.location for disk in disks_of(node.state, node.vm("web1"))]
+
+    with monkeypatch.context() as patch:
+        patch.setattr("blixard.hypervisor.fake.pools.copy_idle_disk", copy_to_full_pool)
+        await request("fast")
+        await node.until(
+            lambda: all(place.error and place.obsolete is None for place in locations())
+        )
+        assert all("next attempt at" in place.error for place in locations())
+        await request("default")
+    assert len(attempts) == 2, "one disk's failure does not end the other disk's delay"
+    assert not any(place.error for place in locations())
+    await request("fast")
+    await wait_in_pool(node, "fast")
