@@ -50,6 +50,7 @@ class Reason(StrEnum):
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
+    DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides

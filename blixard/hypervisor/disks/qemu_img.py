@@ -17,7 +17,7 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, file_errors, partial_path
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.security.sandbox import Limits, Sandbox, fd_path, image_sandbox
 
 QEMU_IMG = "qemu-img"
@@ -203,4 +203,5 @@ def exit_error(program: str, status: int, stderr: str) -> BlixardError:
     return BlixardError(
         Code.UNAVAILABLE if _LOCK_ERROR_TEXT in message else code,
         f"{program} exited with status {status}: {message or 'no message'}",
+        reason=Reason.DISK_LOCKED if _LOCK_ERROR_TEXT in message else "",
     )

@@ -30,6 +30,7 @@ from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.pools.paths import root_of
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.pools.fencing import report_of, verdict
 
@@ -104,7 +105,7 @@ class PoolLoop:
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
         jobs = [self._run(name, wakeup, tester)]
         if pool.spec.shared:
-            jobs += [tester.hold(), tester.observe()]
+            jobs += [tester.hold(), tester.observe(), LostLockRecovery(ports, name).run()]
         tasks = [spawn(job, name=f"pool {name}", on_failure=self._on_failure) for job in jobs]
         return _PoolTasks(tasks, wakeup, tester)
 

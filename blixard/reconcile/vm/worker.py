@@ -31,6 +31,7 @@ from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.disk_checks import check_before_start
+from blixard.reconcile.vm.disk_locks import as_lock_wait, require_released
 from blixard.reconcile.vm.disk_moves import DiskMover
 from blixard.reconcile.vm.domain_names import substitute_name, with_available_name
 from blixard.reconcile.vm.image_progress import ImageProgressReporter
@@ -76,6 +77,7 @@ from blixard.reconcile.vm.revert import (
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 from blixard.reconcile.vm.streaming import streaming_message, switch_if_stored, uses_streaming
 from blixard.state.pools.disks import disks_of, moving_disk
+from blixard.state.pools.locks import is_waiting_for_lock, lost_lock_advice
 
 _log = structlog.get_logger(__name__)
 
@@ -271,6 +273,7 @@ class VmWorker:
         if observed.streaming and report.state is not VmState.FAILED:
             notes.append(streaming_message(self._ports, record, observed))
         if not is_off(observed):
+            notes.append(lost_lock_advice(self._ports.state(), record, report))
             notes.append(self._ports.status_notes.get(self._uuid, ""))
             notes.append(self._ports.security_group_notes.get(self._uuid, ""))
         return replace(report, message="; ".join(filter(None, notes)))
@@ -297,6 +300,9 @@ class VmWorker:
         disks = disks_of(self._ports.state(), record)
         if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require(disks)
+        is_boot = step is Step.START and observed is not None and is_off(observed)
+        if step is Step.RECOVER or (is_boot and is_waiting_for_lock(record)):
+            await require_released(self._ports, record)
         # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:
             await check_root_disk_exists(self._ports, record)
@@ -549,6 +555,8 @@ class VmWorker:
 
     async def _schedule_retry(self, record: VmRecord, error: BlixardError) -> NextRound:
         wait = _retry_delay(self._failures)
+        if lock_wait := as_lock_wait(self._ports, record, error):
+            error, wait, self._failures = lock_wait, lock_wait.retry_after or wait, 0
         next_round = NextRound(wait, is_backoff=True)
         self._failures += 1
         _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)

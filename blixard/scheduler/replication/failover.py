@@ -33,6 +33,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import disks as pools
+from blixard.state.pools.failover import manual_failover_notes
 
 _STOPPED_GUEST_NOTE = (
     "the guest was stopped when node {node} was last reachable, and the replica has all writes up "
@@ -204,6 +205,7 @@ def _failover_notes(
     state: ClusterState, vm: VmRecord, new_vm: VmRecord, replica: StandbyRecord
 ) -> Iterator[str]:
     """Yield notes on the differences and losses that the VM has on its new node."""
+    yield from manual_failover_notes(state, vm)
     for other in newest_replicas(state, vm):
         if other.taken_at_ms > replica.taken_at_ms:
             unreachable_note = (

@@ -24,6 +24,7 @@ from blixard.scheduler.vm.disks import check_image_available, find_image, resolv
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.pools import disks as pools
+from blixard.state.pools.failover import ha_warnings
 
 SECTOR_BYTES = 512
 
@@ -75,6 +76,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.pool")
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
     warnings += check_replication(state, node_name, draft.spec.protect.copies)
+    warnings += ha_warnings(state, draft.spec, node_name)
     image = state.images[draft.image]
     check_image_available(state, image, node_name, "spec.image")
     media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)

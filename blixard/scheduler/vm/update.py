@@ -33,6 +33,7 @@ from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, reso
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
+from blixard.state.pools.failover import ha_warnings
 from blixard.state.vm.snapshots import volume_change_blocker
 
 _EMPTY = VmSpec()
@@ -232,6 +233,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     path_warnings: tuple[str, ...] = ()
     if spec.protect.copies > record.spec.protect.copies:
         path_warnings = check_replication(state, record.node, spec.protect.copies)
+    changes_ha = (spec.ha, spec.pool) != (record.spec.ha, record.spec.pool)
+    pool_warnings = ha_warnings(state, spec, record.node) if changes_ha else ()
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     current_power = effective_power(record)
@@ -293,7 +296,12 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         ),
         actions=tuple(actions),
         reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
-        warnings=(*transfer.warnings, *_placement_warnings(state, record, spec), *path_warnings),
+        warnings=(
+            *transfer.warnings,
+            *_placement_warnings(state, record, spec),
+            *path_warnings,
+            *pool_warnings,
+        ),
     )
 
 

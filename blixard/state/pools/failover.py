@@ -6,18 +6,21 @@ a replica therefore also works for shared pools.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import UNSET
 
 from blixard.model.ha import HaMode
+from blixard.model.pool import PoolFencing
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
-from blixard.model.vm import VmState
+from blixard.model.vm import VmSpec, VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.disks import access_blocker, disks_of
-from blixard.state.pools.fencing import takeover_blocker
-from blixard.state.pools.locks import shared_pools_of
+from blixard.state.pools.fencing import is_remote, mount_of, takeover_blocker, verdict
+from blixard.state.pools.locks import describe_lock_expiry, shared_pools_of
 
 _CHECKPOINT = "shared"
 
@@ -83,6 +86,36 @@ def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
     if as_replicas(state, vm):
         return "no other node that can use the VM's shared pools has all of the VM's networks"
     return "no other node can use the VM's disks on shared pools yet"
+
+
+def ha_warnings(state: ClusterState, spec: VmSpec, node: str) -> tuple[str, ...]:
+    """Return the warnings for a request that gives a VM high availability on a shared pool."""
+    pool = state.pools.get(spec.pool)
+    if pool is None or not pool.spec.shared or spec.ha is not HaMode.RESTART:
+        return ()
+    fencing, reason = verdict(pool, node)
+    if fencing is PoolFencing.UNSAFE:
+        return (
+            f"the VM cannot fail over, because pool {spec.pool} is unsafe on node {node}: {reason}",
+        )
+    if not is_remote(mount_of(pool, node)):
+        return ()
+    return (
+        f"if a network outage cuts the VM's host off from both the cluster and pool {spec.pool}, "
+        "the watchdog resets that host with all its guests: give the storage its own network path",
+    )
+
+
+def manual_failover_notes(state: ClusterState, vm: VmRecord) -> Iterator[str]:
+    """Yield what an operator must know before confirming that the VM's host is off."""
+    for pool in shared_pools_of(state, vm):
+        if is_remote(mount := mount_of(pool, vm.node)):
+            yield (
+                f"the host of node {vm.node} must have been powered off or reset: a host that is "
+                f"only disconnected can write to pool {pool.spec.name} later, even if its QEMU "
+                "was killed"
+            )
+            yield f"the start waits for that host's locks: {describe_lock_expiry(mount)}"
 
 
 def vms_covered_by(state: ClusterState, node: str) -> list[VmRecord]:

@@ -1,10 +1,11 @@
-"""Explains why a VM waits for the shared disks that another host was using."""
+"""Explains the status of a VM whose shared disks are locked, or whose locks were revoked."""
 
 from __future__ import annotations
 
 from blixard.model.ha import LeaseState
 from blixard.model.pool import PoolMount, PoolRecord
-from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import disks_of
@@ -21,7 +22,12 @@ def shared_pools_of(state: ClusterState, vm: VmRecord) -> list[PoolRecord]:
 
 def is_waiting_for_lock(vm: VmRecord) -> bool:
     """Return whether the VM's start waits for another host. Every node would have to wait."""
-    return vm.report.message.startswith(_WAITING)
+    return not vm.settled and is_wait_message(vm.report.message)
+
+
+def is_wait_message(message: str) -> bool:
+    """Return whether `lock_wait_message` or `reset_wait_message` has produced a message."""
+    return message.startswith(_WAITING)
 
 
 def lock_wait_message(mount: PoolMount) -> str:
@@ -62,3 +68,18 @@ def reset_wait_message(state: ClusterState, vm: VmRecord, now_ms: int, margin_ms
     if not any(is_remote(mount_of(pool, source)) for pool in shared_pools_of(state, vm)):
         return ""
     return f"{_WAITING}, until the lease and the watchdog of node {source} have run out"
+
+
+def has_io_error(report: VmReport) -> bool:
+    """Return whether a guest is paused because of a disk error other than a full disk."""
+    return report.state is VmState.PAUSED and ": I/O error" in report.message
+
+
+def lost_lock_advice(state: ClusterState, vm: VmRecord, report: VmReport) -> str:
+    """Return the remedy for a guest with shared disks that an I/O error has paused, or ''."""
+    if not (has_io_error(report) and shared_pools_of(state, vm)):
+        return ""
+    return (
+        "if the guest stays paused while its pool is available, the file server has probably "
+        f"revoked its locks: run 'blixard vm restart {vm.name} --force'"
+    )

@@ -8,6 +8,8 @@ import pytest
 
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
+from tests.support.storage.pools import NFS3
+from tests.support.waiting import until
 
 
 async def test_a_pool_is_created_used_and_deleted(
@@ -41,3 +43,25 @@ async def test_a_pool_is_created_used_and_deleted(
         lambda: not (node.vm("db1").location.pool or node.state.volumes["data"].location.pool)
     )
     assert (await run("pool", "delete", "fast", "--yes")).code == 0
+
+
+async def test_an_unsafe_mount_is_shown_with_its_remedy(
+    run: Run, cluster: ApiNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.hypervisor.host.pools.supports_direct_io", lambda path: True)
+    monkeypatch.setattr("blixard.reconcile.pools.access.read_mount", lambda path: NFS3)
+    monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.05)
+    created = await run(
+        "pool", "create", "nas", "--path", str(tmp_path), "--shared", "--plain-directory"
+    )
+    assert "fencing is unsafe on n1: NFS 3" in created.out
+    shown, options = (await run("pool", "show", "nas")).out, ",".join(NFS3.options)
+    assert ["n1", "nfs", "unsafe", options] in map(str.split, shown.splitlines())
+    assert "mount the export with vers=4.2" in shown
+    assert (await run("pool", "list")).out.split()[-1] == "unsafe"
+
+    sample = cluster.node.node.metrics.registry.get_sample_value
+    labels = {"pool": "nas", "file_system": "nfs", "options": options, "fencing": "unsafe"}
+    await until(lambda: sample("blixard_pool_mount_info", labels), "the metric has the verdict")
+    assert sample("blixard_pool_mount_info", labels | {"fencing": "unverified"}) is None
+    assert sample("blixard_pool_fencing_safe", {"pool": "nas"}) == 0

@@ -39,6 +39,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
 from blixard.state.pools.failover import arming_blocker
+from blixard.state.pools.fencing import is_test_pending
 from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import Hosts
 
@@ -52,6 +53,8 @@ async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr("blixard.reconcile.vm.disk_moves.WAIT_SECONDS", 0.05)
     monkeypatch.setattr("blixard.hypervisor.host.pools.supports_direct_io", lambda path: True)
+    monkeypatch.setattr("blixard.reconcile.vm.lost_locks.POLL_SECONDS", 0.05)
+    monkeypatch.setattr("blixard.reconcile.vm.disk_locks.RETRY_SECONDS", 0.05)
     hosts = Hosts(tmp_path)
     await hosts.start()
     for name, pool_id in IDS.items():
@@ -60,6 +63,7 @@ async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         spec = PoolSpec(name=name, path=path, shared=name == "nas", plain_directory=True)
         hosts.commit(PutPool(spec=spec, id=pool_id))
     await hosts.until(lambda: all(len(pool.verified) == 3 for pool in hosts.state.pools.values()))
+    await hosts.until(lambda: not is_test_pending(hosts.state, hosts.state.pools["nas"]))
     yield hosts
     await hosts.stop()
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import libvirt
 
 from blixard.hypervisor.contract.io_limits import traffic_control_error
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 
 RETRY_AFTER_SECONDS = 1.0
 _MESSAGE_CHARACTERS = 1000
@@ -129,6 +129,7 @@ def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:
         code,
         f"libvirt could not {operation}: {message}",
         retry_after=RETRY_AFTER_SECONDS if code is Code.UNAVAILABLE else None,
+        reason=Reason.DISK_LOCKED if _LOCK_ERROR_TEXT in message else "",
     )
 
 
