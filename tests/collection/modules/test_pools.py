@@ -20,6 +20,9 @@ def test_a_pool_is_managed_idempotently(task: Task, tmp_path: Path) -> None:
     assert pool(fails=True, shared=True)["msg"].startswith("shared: cannot change")
     (listed,) = task("pool_info", name="fast")["pools"]
     assert listed["spec"]["quotas_mib"] == {"acme": 1024}
+    assert [(bool(node["file_system"]), node["fencing"]) for node in listed["nodes"]] == [
+        (True, "none")
+    ]
     assert pool(check=True, state="absent")["changed"]
 
     volume = partial(task, "volume", name="data", size="4MiB")

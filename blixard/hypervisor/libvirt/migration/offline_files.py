@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.migration import TargetLayout
+from blixard.hypervisor.host.exiting_guests import require_none_exiting
 from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import STAMP_FILE
 from blixard.hypervisor.libvirt.domain import tpm_state
@@ -23,7 +24,7 @@ from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration.xml import relocate_domain, relocate_snapshot
-from blixard.hypervisor.libvirt.xml.disks import volume_name, volumes
+from blixard.hypervisor.libvirt.xml.disks import disk_paths, volume_name, volumes
 from blixard.hypervisor.libvirt.xml.domain import domain_directory, parse_xml, root_disk_path
 from blixard.model.errors import BlixardError, Code
 
@@ -52,7 +53,7 @@ def collect_domain(
 ) -> tuple[DomainMetadata, dict[str, Path]]:
     """Return a domain's metadata, and its files under names that `target_path` accepts.
 
-    Raises FAILED_PRECONDITION if the domain is active.
+    Raises FAILED_PRECONDITION if the domain is active, or could still write to a shared disk.
     """
     domain = require_managed(connect, uuid, owner)
     if domain.isActive():
@@ -61,6 +62,8 @@ def collect_domain(
         )
     metadata = read_metadata(domain)
     root = parse_xml(metadata.definition)
+    if any(map(is_shared, disk_paths(root))):
+        require_none_exiting()
     files = transfer_names(root, _domain_files(root))
     if layout.since:
         files = _without_disks(files, Path(root_disk_path(root)))
