@@ -96,12 +96,11 @@ def decide(
     running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
     kill = guests_to_kill(instructions, forbidden).intersection(processes)
     if UNIDENTIFIED in processes:
-        kill |= forbidden & instructions.shared
-    unfenced = unfenced_guests(instructions, running, kill)
+        kill |= forbidden & instructions.shared  # The process may belong to any of these guests.
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,
         kill=kill,
-        feed=may_feed(instructions, unfenced, now),
+        feed=may_feed(instructions, unfenced_guests(instructions, running, kill), now),
         frozen=forbidden,
     )

@@ -7,7 +7,7 @@ import re
 from msgspec.structs import replace
 
 from blixard.model.ha import HaState
-from blixard.model.operation import OperationRecord, PlannedWay, StepRecord
+from blixard.model.operation import MigrationWay, OperationRecord, PlannedWay, StepRecord
 from blixard.model.replicated import commands as c
 from blixard.scheduler.ha.migration_gap import migration_warnings, plan_warnings
 from tests.scheduler.ha.test_unhealthy_hosts import status
@@ -16,7 +16,11 @@ from tests.support.migration.operations import migration_record
 
 
 def migrate_slowly(cluster: HaCluster) -> OperationRecord:
-    operation = replace(migration_record("1", "web", source="n1", target="n2"), mib_per_second=1)
+    operation = replace(
+        migration_record("1", "web", source="n1", target="n2"),
+        mib_per_second=1,
+        way=MigrationWay.LIVE,
+    )
     cluster.commit(c.BeginMigration(operation=operation, expect_revision=cluster.vm().revision))
     cluster.replicates = False
     cluster.run(200)

@@ -137,10 +137,11 @@ async def recover_refusal(state: ClusterState) -> str:
 
 @pytest.mark.parametrize("storage", STORAGE)
 async def test_advised_command_is_accepted(storage: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def no_backup(*arguments: object) -> None:
+    async def nothing(*arguments: object) -> None:
         return None
 
-    monkeypatch.setattr(service, "newest_backup", no_backup)
+    for name in ("newest_backup", "wait_until_unreachable"):
+        monkeypatch.setattr(service, name, nothing)
     advised: Counter[str] = Counter()
     for case, state in all_states(storage):
         refusals = {
