@@ -7,6 +7,8 @@ request identically, so that the retry is recognized.
 
 from __future__ import annotations
 
+import msgspec
+
 _EMPTY_REQUEST_SUFFIXES = (
     b',"pool":""}',
     b',"newest_first":false,"limit":0}',
@@ -57,17 +59,27 @@ _EMPTY_SPEC_SUFFIXES = (
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
 )
-"""The endings of encoded VM specs and image rules whose newer fields are empty, newest first.
+"""The endings of encoded VM specs and image rules whose newer fields are empty, newest first."""
+_SPEC_FIELDS = ("spec", "rules")
+"""The request fields that can hold a VM spec or image rules. These fields never hold a map."""
 
-These byte sequences cannot occur inside a string value, because JSON escapes quotes in strings.
-"""
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def older_form(data: bytes) -> bytes:
-    """Return an encoded request with its empty newer fields removed."""
-    for suffix in _EMPTY_REQUEST_SUFFIXES:
-        if data.endswith(suffix):
-            data = data[: -len(suffix)] + b"}"
-    for suffix in _EMPTY_SPEC_SUFFIXES:
-        data = data.replace(suffix, b"}")
-    return data
+    """Return an encoded request with its empty newer fields removed.
+
+    Only the end of the request and the end of its spec are shortened. A map, such as labels, is
+    never changed, even if its last entry looks like an empty field.
+    """
+    fields = _decode_fields(data)
+    for name in fields.keys() & _SPEC_FIELDS:
+        fields[name] = msgspec.Raw(_without_suffixes(bytes(fields[name]), _EMPTY_SPEC_SUFFIXES))
+    return _without_suffixes(msgspec.json.encode(fields), _EMPTY_REQUEST_SUFFIXES)
+
+
+def _without_suffixes(struct: bytes, suffixes: tuple[bytes, ...]) -> bytes:
+    for suffix in suffixes:
+        if struct.endswith(suffix):
+            struct = struct[: -len(suffix)] + b"}"
+    return struct

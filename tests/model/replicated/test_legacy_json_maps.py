@@ -1,0 +1,69 @@
+"""The older form of a request keeps every map entry, and the bytes that retries depend on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec import inspect
+
+from blixard.model.base import Value
+from blixard.model.replicated import legacy_json
+from blixard.schema.methods import METHODS
+
+REQUESTS = sorted({method.request for method in METHODS}, key=lambda cls: cls.__name__)
+SUFFIXES = (*legacy_json._EMPTY_REQUEST_SUFFIXES, *legacy_json._EMPTY_SPEC_SUFFIXES)
+LOOKALIKE_MAPS = [msgspec.json.decode(b'{"a":"b"' + suffix) for suffix in SUFFIXES]
+
+
+def variants(kind: inspect.Type, maps: list[dict[str, Any]]) -> Iterator[Any]:
+    """Yield values of a type, each with one field set. Every map field takes each of `maps`."""
+    match kind:
+        case inspect.StructType():
+            yield kind.cls()
+            for field in kind.fields:
+                for value in variants(field.type, maps):
+                    yield kind.cls(**{field.name: value})
+        case inspect.UnionType():
+            for member in kind.types:
+                yield from variants(member, maps)
+        case inspect.VarTupleType():
+            yield from ((item,) for item in variants(kind.item_type, maps))
+        case inspect.DictType():
+            entry_type = str if isinstance(kind.value_type, inspect.StrType) else int
+            for entries in maps:
+                yield {key: value for key, value in entries.items() if type(value) is entry_type}
+        case inspect.EnumType():
+            yield from kind.cls
+        case inspect.StrType():
+            yield 'é,"pool":""}'
+        case inspect.IntType():
+            yield 7
+        case inspect.BoolType():
+            yield True
+
+
+def encoded_by_0_13(data: bytes) -> bytes:
+    """The algorithm of version 0.13.0, which is correct unless a map resembles a suffix."""
+    for suffix in legacy_json._EMPTY_REQUEST_SUFFIXES:
+        if data.endswith(suffix):
+            data = data[: -len(suffix)] + b"}"
+    for suffix in legacy_json._EMPTY_SPEC_SUFFIXES:
+        data = data.replace(suffix, b"}")
+    return data
+
+
+@pytest.mark.parametrize("cls", REQUESTS)
+def test_no_map_loses_an_entry(cls: type[Value]) -> None:
+    for request in variants(inspect.type_info(cls), LOOKALIKE_MAPS):
+        sent = legacy_json.older_form(msgspec.json.encode(request))
+        assert msgspec.json.decode(sent, type=cls) == request
+
+
+@pytest.mark.parametrize("cls", REQUESTS)
+def test_other_requests_keep_their_bytes(cls: type[Value]) -> None:
+    for request in variants(inspect.type_info(cls), [{"z": "", "a": "b", "n": 1}]):
+        data = msgspec.json.encode(request, order="deterministic")
+        assert legacy_json.older_form(data) == encoded_by_0_13(data)
