@@ -84,7 +84,7 @@
         store: "{{ chosen_store }}"
         node: "{{ chosen_node }}"
         state: restored
-        new_name: "{{ chosen_new_name }}"
+        new_name: "{{ chosen_new_name or omit }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
         drop_labels: "{{ restore_drop_labels }}"

@@ -40,6 +40,19 @@
       register: it
       failed_when: it.actions != ['update description']
 
+    - name: Leave the address of a rule without a value
+      blixard.core.security_group:
+        name: ssh
+        ingress: [{protocol: tcp, ports: 22, address: "{{ item.address }}"}]
+        transport: "{{ item.transport }}"
+      loop: [{address: null, transport: controller}, {address: null, transport: target}]
+      register: it
+      failed_when: it.error.field != 'ingress[0].address'
+
+    - name: Omit the address of a rule
+      blixard.core.security_group: {name: ssh, ingress: [{protocol: tcp, ports: 22, address: "{{ omit }}"}]}
+      check_mode: true
+
     - name: Use aliases
       blixard.core.vms:
         defaults: {state: running, cores: 1, disk_mib: ""}

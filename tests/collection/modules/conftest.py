@@ -47,6 +47,12 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 Task = Callable[..., dict[str, Any]]
 SMALL = {"image": "tiny:1", "memory": 64}
+SPECS: dict[str, dict[str, Any]] = {
+    name: spec
+    for name, spec in vars(_argspec).items()
+    if isinstance(spec, dict) and "argument_spec" in spec
+}
+"""The argument specs of all modules."""
 
 _MODULES: dict[str, Task] = {
     "audit_info": lambda client, params, _check: _audit.info(client, params),

@@ -43,6 +43,7 @@ def test_vm_with_a_conflicting_name_is_skipped(
         "c",
         endpoint=daemon.endpoint,
         tenant="default",
+        node=None,
         guest_connection="always",
         groups={"stopped": "blixard.power == 'stopped'"},
         keyed_groups=[{"key": "blixard.spec.labels.tier", "separator": ""}],
@@ -54,6 +55,7 @@ def test_vm_with_a_conflicting_name_is_skipped(
     assert (inventory.groups["db"], inventory.groups["blixard"]) == (["db1"], ["n1"])
     for name in RESERVED_NAMES:
         assert f"VM {name} is left out" in inventory.warnings
+    assert "node has no value" in inventory.warnings
 
 
 def test_filters_and_hostnames_select_and_name_the_hosts(

@@ -31,6 +31,7 @@ def test_lookup_returns_resources_and_rejects_invalid_terms(
         "q(blixard, 'image/disk', 'image/disk:1') | map(attribute='version') == ['1', '1']",
         "q(blixard, 'vms', 'volumes', tenant='default') | length == 3",
         "q(blixard, 'vms', 'volumes', tenant='acme') == []",
+        "q(blixard, 'vms', tenant=none) | length == 2",
         "q(blixard, 'nodes', labels={'rack': 'a'}) == []",
         "q(blixard, 'vm/no', 'node/no', 'image/disk:2', 'vm/db1', on_missing='skip') | length == 1",
         "lookup(blixard, 'cluster').leader == 'n1'",
@@ -49,6 +50,7 @@ def test_lookup_returns_resources_and_rejects_invalid_terms(
         tasks += [{"assert": {"that": f"'{message}' in seen.msg"}}]
     result = play(tasks, "-e", json.dumps(LOOKUP), BLIXARD_ENDPOINT=daemon.endpoint)
     assert result.returncode == 0, result.stdout + result.stderr
+    assert "tenant has no value" in result.stderr
 
 
 def test_a_guest_that_is_missing_or_paused_is_unreachable(

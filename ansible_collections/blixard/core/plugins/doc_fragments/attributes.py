@@ -15,6 +15,9 @@ notes:
     options, C(name), C(version) and C(tenants), and the options for which an empty string is a
     meaningful value, namely C(cdrom), C(content), C(description), C(network_config), C(reason) and
     C(user_data).
+  - If omitting an option would grant access, as with the C(address) of a firewall rule or the
+    C(tenants) of a token, the value V(null) fails the task. If omitting an option would select or
+    permit more in another way, V(null) causes a warning. Use C(omit) to leave an option out.
   - An option in seconds also accepts a duration, such as V(90s) or V(1h 30m). A size is a number of
     MiB or has a unit, such as V(2G), V(2Gi) or V(2 GiB).
 attributes:

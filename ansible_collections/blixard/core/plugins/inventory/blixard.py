@@ -221,6 +221,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file impor
     reject_unknown,
     render_templates,
 )
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import filter_warnings
 from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import untagged
 
 NODES_GROUP = "blixard"
@@ -261,6 +262,8 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._file_options = written = render_templates(direct or {}, self.templar.template)
         super().set_options(task_keys, var_options, written)
         reject_unknown(direct or {}, self.option_definitions, self._source)
+        for warning in filter_warnings(written, (direct or {}).keys() & API_FILTERS):
+            self.display.warning(warning)
         in_files = self.get_option("cache_plugin").rpartition(".")[2] in FILE_CACHES
         for name in ("ca_file", "cache_connection") if in_files else ("ca_file",):
             if name in written:

@@ -105,6 +105,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import string_map
 from ansible_collections.blixard.core.plugins.plugin_utils._api_options import api_params
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import filter_warnings
 
 LISTS = {
     "vms": "VmService/ListVms",
@@ -126,6 +127,8 @@ class LookupModule(LookupBase):
             raise AnsibleLookupError(f"blixard: unknown option {', '.join(unknown)}")
         if not terms:
             raise AnsibleLookupError(f"blixard: a lookup term is required: {TERMS}")
+        for warning in filter_warnings(kwargs, kwargs.keys() & FILTERS):
+            self._display.warning(warning)
         found = []
         for term in terms:
             try:

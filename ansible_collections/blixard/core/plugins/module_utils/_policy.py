@@ -21,7 +21,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     policy = next((candidate for candidate in policies if candidate["name"] == name), None)
     if policy and policy["built_in"]:
         raise ApiError("invalid_argument", f"{name} is built in and cannot be changed", field="name")
-    text = (params["text"] or "") if params["state"] == "present" else None
+    if params["state"] == "present" and params["text"] is None:
+        raise ApiError("invalid_argument", "has no value. To remove the policy, use state=absent", field="text")
+    text = params["text"] if params["state"] == "present" else None
     result = change_result(f"policy {name}", policy and policy["text"], text, check_mode)
     if not result["changed"]:
         return dict(result, policy=policy)

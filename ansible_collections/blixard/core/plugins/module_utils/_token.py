@@ -27,6 +27,8 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
     """
     if params["session"] is not None:
         return _end_session(client, params["session"], check_mode)
+    if params["name"] is None:  # Ansible accepts null as one of the required options
+        raise ApiError("invalid_argument", "has no value: set name or session", field="name")
     old = _find_active(client, params["name"])
     if params["state"] == "absent":
         if old and not check_mode:

@@ -20,6 +20,7 @@ from ansible_collections.blixard.core.plugins.module_utils._http import parse_en
 from ansible_collections.blixard.core.plugins.module_utils._redaction import without_secrets
 from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
 from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import check_missing_values
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
 from ansible_collections.blixard.core.plugins.plugin_utils._normalization import normalize_options
 from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import coerce_strings
@@ -87,8 +88,11 @@ class ApiAction(ActionBase):
             args = without_aliases(spec, self._task.args)
         except ValueError as error:
             return dict(result, failed=True, msg=str(error))
-        args, warnings = coerce_strings(spec, without_empty(spec, args))
+        warnings = []
         try:
+            warnings += check_missing_values(self.SPEC, args)
+            args, more = coerce_strings(spec, without_empty(spec, args))
+            warnings += more
             args, more = normalize_options(spec, self.prepare_args(args))
         except ApiError as error:
             return _add_warnings(dict(result, **error.result()), warnings)

@@ -1,0 +1,187 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""Refuses or reports options without a value, if omitting the option permits, exposes or selects more.
+
+Ansible passes an omitted option and a null option to a module in the same way. Only an action plugin can distinguish
+an intended omission from a variable that has no value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from ansible_collections.blixard.core.plugins.module_utils import _argspec
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+
+class Widening(NamedTuple):
+    """What happens without an option. With `is_refused`, null fails the task. Otherwise null causes a warning."""
+
+    effect: str
+    is_refused: bool
+
+
+def _refuse(effect: str, *options: str) -> dict[str, Widening]:
+    return dict.fromkeys(options, Widening(effect, True))
+
+
+def _warn(effect: str, *options: str) -> dict[str, Widening]:
+    return dict.fromkeys(options, Widening(effect, False))
+
+
+def _filters(*options: str) -> dict[str, Widening]:
+    return _warn("the result is not filtered by this option", *options)
+
+
+def _below(parent: str, options: Mapping[str, Widening]) -> dict[str, Widening]:
+    return {f"{parent}.{name}": widening for name, widening in options.items()}
+
+
+_TENANT = _warn("the task is not restricted to a tenant", "tenant")
+_ANY_NODE = _warn("the cluster may choose any node", "node")
+_SOURCE_NETWORKS = _warn("the new VM may join the networks of the original", "networks")
+_VM = {
+    **_TENANT,
+    **_refuse("the traffic of a new VM is not filtered", "security_groups"),
+    **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
+    **_warn("a new VM has no placement rules", "placement"),
+}
+_RULE = {
+    **_refuse("the rule allows all protocols", "protocol"),
+    **_refuse("the rule allows all ports", "ports"),
+    **_refuse("the rule is not restricted to an address", "address"),
+    **_refuse("the rule is not restricted to the VMs with a label", "label"),
+}
+
+WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
+    "AUDIT_INFO": _filters("since", "until", "vm", "who", "tenant", "method", "result"),
+    "BACKUP": {
+        **_TENANT,
+        **_SOURCE_NETWORKS,
+        **_warn("the task is not restricted to one VM", "name"),
+        **_warn("a restore uses the newest backup, and a verification reads all backups", "backup"),
+        **_warn("a restore targets the original VM", "new_name"),
+        **_warn("a restored VM has the labels of the original, which rules may select", "new_labels", "drop_labels"),
+    },
+    "BACKUP_INFO": _filters("name", "tenant"),
+    "BACKUP_SCHEDULE": {**_TENANT, **_warn("a new schedule keeps all backups", "keep")},
+    "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
+    "DOMAIN_INFO": _filters("name"),
+    "IMAGE": {**_TENANT, **_warn("the content is not verified against this checksum", "sha256", "checksum")},
+    "IMAGE_INFO": _filters("name", "version"),
+    "NETWORK": {
+        **_refuse("a new network is open to all tenants", "tenant"),
+        **_refuse("a new network on a bridge reaches the untagged network of the hosts", "vlan"),
+        **_warn("a new network is offered on all nodes", "nodes"),
+    },
+    "NETWORK_INFO": _filters("name", "node"),
+    "NODE_INFO": _filters("name"),
+    "OPERATION_INFO": _filters("id", "vm", "node"),
+    "POLICY_INFO": _filters("name"),
+    "POOL": {
+        **_refuse("a new pool is open to all tenants", "tenant"),
+        **_warn("a new pool is offered on all nodes", "nodes"),
+        **_warn("a new pool has no quotas", "quotas"),
+    },
+    "POOL_INFO": _filters("name"),
+    "QUOTA": _warn("this limit is not set", "vms", "vcpus", "memory", "disk", "images", "backups", "backup_size"),
+    "QUOTA_INFO": _filters("tenant"),
+    "SECURITY_GROUP": {
+        **_TENANT,
+        **_warn("an existing group keeps all its ingress rules", "ingress"),
+        **_refuse("a new group allows all outgoing connections", "egress"),
+        **_below("ingress", _RULE),
+        **_below("egress", _RULE),
+    },
+    "SECURITY_GROUP_INFO": _filters("name", "tenant"),
+    "TOKEN": {
+        **_refuse("a new token can access all tenants of the caller", "tenants"),
+        **_refuse("a new token never expires", "ttl"),
+    },
+    "TOKEN_INFO": _filters("name"),
+    "VM": _VM,
+    "VM_ADOPT": {**_TENANT, **_SOURCE_NETWORKS},
+    "VM_COPY": _warn("a new file gets the default permissions", "mode"),
+    "VM_EXEC": _warn("the program runs without this condition", "creates", "removes"),
+    "VM_IMPORT": {**_TENANT, **_SOURCE_NETWORKS},
+    "VM_INFO": _filters("name", "node", "labels", "tenant"),
+    "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
+    "VM_RECOVER": _ANY_NODE,
+    "VM_SNAPSHOT": {
+        **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
+        **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),
+    },
+    "VMS": {
+        **_warn("the VMs get no common tenant or security groups, and purge covers all tenants", "defaults"),
+        **_below("defaults", _VM),
+        **_below("vms", _VM),
+    },
+    "VOLUME": _TENANT,
+    "VOLUME_INFO": _filters("name", "node", "vm", "tenant"),
+}
+"""Name of an argument spec -> path of an option -> what happens without the option."""
+
+_DELETION_FILTERS = ("tenant", "tenants")
+_RULE_LISTS = ("ingress", "egress")
+
+
+def check_missing_values(spec: Mapping, args: Mapping) -> list[str]:
+    """Return a warning for each widening option that is null or empty. `spec` is a constant of `_argspec`.
+
+    An empty string is documented as a way to omit an option, so this function does not refuse it.
+
+    :raises ApiError: if null would grant access, or if a security group rule has no fields.
+    """
+    table = next((table for name, table in WIDENING_OPTIONS.items() if getattr(_argspec, name) is spec), {})
+    return list(_check(table, _with_defaults(args), "", ""))
+
+
+def filter_warnings(options: Mapping, filters: Iterable[str]) -> list[str]:
+    """Return a warning for each of the given filters of a lookup or an inventory source that has no value."""
+    missing = [name for name in sorted(filters) if _is_missing(options.get(name))]
+    return [f"blixard: {name} has no value, so the result is not filtered by this option" for name in missing]
+
+
+def _check(table: Mapping[str, Widening], args: Mapping, parent_path: str, parent_field: str) -> Iterator[str]:
+    is_deletion = args.get("state") == "absent"
+    for name, value in args.items():
+        path, field = f"{parent_path}{name}", f"{parent_field}{name}"
+        if is_deletion and name not in _DELETION_FILTERS:
+            continue
+        if path in table and _is_missing(value):
+            effect, is_refused = _TENANT["tenant"] if is_deletion else table[path]
+            message = f"has no value. Without this option, {effect}. Set a value, or use omit if this is intended"
+            if is_refused and value is None:
+                raise ApiError("invalid_argument", message, field=field)
+            yield f"{field}: {message}"
+        for child_field, child in _children(field, value):
+            if path in _RULE_LISTS and not child:
+                message = "an empty rule would allow everything. Write protocol: any if this is intended"
+                raise ApiError("invalid_argument", message, field=child_field)
+            yield from _check(table, child, f"{path}.", f"{child_field}.")
+
+
+def _children(field: str, value: Any) -> list[tuple[str, Mapping]]:
+    if isinstance(value, (list, tuple)):
+        return [(f"{field}[{index}]", item) for index, item in enumerate(value) if isinstance(item, Mapping)]
+    return [(field, value)] if isinstance(value, Mapping) else []
+
+
+def _with_defaults(args: Mapping) -> Mapping:
+    """Return the arguments of blixard_vms, with each VM's missing values taken from `defaults`."""
+    defaults, vms = args.get("defaults"), args.get("vms")
+    if not isinstance(defaults, Mapping) or not isinstance(vms, (list, tuple)):
+        return args
+    usable = {name: value for name, value in defaults.items() if not _is_missing(value)}
+
+    def inherit(vm: Mapping) -> dict:
+        return {**vm, **{name: value for name, value in usable.items() if _is_missing(vm.get(name))}}
+
+    return dict(args, vms=[inherit(vm) if isinstance(vm, Mapping) else vm for vm in vms])
+
+
+def _is_missing(value: Any) -> bool:
+    return value is None or value == ""

@@ -1,0 +1,145 @@
+"""An option without a value never silently permits, exposes or selects more."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import pytest
+
+from ansible_collections.blixard.core.plugins.module_utils import _argspec, _policy, _token
+from ansible_collections.blixard.core.plugins.module_utils._client import client_for
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
+    WIDENING_OPTIONS,
+    check_missing_values,
+)
+from ansible_collections.blixard.core.tests.unit.values import options
+from tests.collection.modules.conftest import SPECS, Task
+from tests.support.programs.daemon import DaemonProcess
+
+HARMLESS = {
+    "BACKUP": "max_age from_node new_volume dest disk partition path labels all store node",
+    "BACKUP_INFO": "backup disk partition path store node",
+    "BACKUP_SCHEDULE": "vms every at weekdays time_zone paused labels all store node",
+    "BMC": "address username password system_uri",
+    "CLUSTER": "placement placement.strategy placement.memory_overcommit "
+    "placement.cpu_overcommit placement.host_memory placement.free_disk "
+    "placement.enforce images images.replicas images.predict images.unused_days "
+    "images.versions images.streaming",
+    "HA_INFO": "without",
+    "IMAGE": "path controller_path node_path url url_username url_password url_headers "
+    "metadata replicas pinned prefetched",
+    "IMAGE_EXPORT": "version",
+    "MEMBER": "role",
+    "NETWORK": "subnet mtu bridge trunk",
+    "NODE": "reason",
+    "NODE_INFO": "usage",
+    "POLICY": "text",
+    "POOL": "path shared plain_directory",
+    "SECURITY_GROUP": "description",
+    "TOKEN": "name session role delegated dest",
+    "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
+    "labels hostname ssh_keys password packages user_data network_config "
+    "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
+    "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
+    "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
+    "on_crash pool image_streaming stop_timeout wait_for wait_for_console node "
+    "clone_of from_snapshot new_name new_tenant",
+    "VM_ADOPT": "name vcpus memory disk",
+    "VM_COPY": "src content",
+    "VM_EXEC": "argv shell stdin env",
+    "VM_IMPORT": "root_disk vcpus memory disk",
+    "VM_INFO": "usage",
+    "VM_RECOVER": "name all",
+    "VM_SNAPSHOT": "snapshot keep description",
+    "VOLUME": "size pool",
+    "VMS": "selector",
+}
+"""The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
+REFUSED = {
+    "NETWORK": "tenant vlan",
+    "POOL": "tenant",
+    "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "
+    "egress.protocol egress.ports egress.address egress.label",
+    "TOKEN": "tenants ttl",
+    "VM": "security_groups",
+    "VM_SNAPSHOT": "keep.prefix",
+    "VMS": "defaults.security_groups vms.security_groups",
+}
+
+
+def optional_paths(spec: Mapping[str, Any], parent: str = "") -> Iterator[str]:
+    for name, option in spec.items():
+        if not option.get("required") and "default" not in option:
+            yield parent + name
+        yield from optional_paths(option.get("options", {}), f"{parent}{name}.")
+
+
+def arguments_with(spec: Mapping[str, Any], path: str, value: object) -> dict[str, Any]:
+    name, _, rest = path.partition(".")
+    option = spec[name]
+    if not rest:
+        return {name: value}
+    inner = arguments_with(option["options"], rest, value)
+    return {name: [inner] if option["type"] == "list" else inner}
+
+
+@pytest.mark.parametrize("module", SPECS)
+def test_every_optional_option_is_classified(module: str) -> None:
+    paths = set(optional_paths(SPECS[module]["argument_spec"])) - set(_argspec.CONNECTION_ENV)
+    if module == "VMS":  # these suboptions are the options of VM
+        paths = {path for path in paths if "." not in path}
+    assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
+        "add a new option to WIDENING_OPTIONS or to HARMLESS"
+    )
+
+
+@pytest.mark.parametrize("module", WIDENING_OPTIONS)
+def test_null_is_refused_or_reported(module: str) -> None:
+    def check(path: str, value: object) -> list[str]:
+        arguments = arguments_with(SPECS[module]["argument_spec"], path, value)
+        return [text.replace("[0]", "") for text in check_missing_values(SPECS[module], arguments)]
+
+    refused = set()
+    for path in WIDENING_OPTIONS[module]:
+        assert check(path, "a") == check(path, 0) == check(path, []) == []
+        (warning,) = check(path, "")
+        assert warning.startswith(f"{path}: has no value")
+        try:
+            assert check(path, None) == [warning]
+        except ApiError as error:
+            refused.add(error.field.replace("[0]", ""))
+    assert refused == set(REFUSED.get(module, "").split())
+
+
+def test_a_rule_without_fields_is_refused() -> None:
+    with pytest.raises(ApiError) as caught:
+        check_missing_values(_argspec.SECURITY_GROUP, {"ingress": [{"protocol": "any"}, {}]})
+    assert caught.value.field == "ingress[1]"
+
+
+def test_a_deletion_reports_only_a_missing_tenant() -> None:
+    arguments = {"state": "absent", "tenant": None, "vlan": None}
+    (warning,) = check_missing_values(_argspec.NETWORK, arguments)
+    assert warning.startswith("tenant: ")
+
+
+def test_a_vm_of_a_set_inherits_a_missing_value() -> None:
+    vms = [{"name": "a", "security_groups": None}]
+    for defaults in ({"security_groups": ["web"]}, {"state": "absent"}):
+        assert check_missing_values(_argspec.VMS, {"defaults": defaults, "vms": vms}) == []
+
+
+def test_a_null_name_revokes_no_token(daemon: DaemonProcess, task: Task) -> None:
+    task("token", name="bystander", role="viewer")
+    params = options(_argspec.TOKEN, name="a", state="absent", endpoint=daemon.endpoint)
+    with pytest.raises(ApiError, match="name: has no value"):
+        _token.ensure(client_for(params), dict(params, name=None), False, True)
+    assert task("token", name="bystander", state="absent")["changed"]
+
+
+def test_a_null_text_does_not_empty_a_policy(daemon: DaemonProcess) -> None:
+    params = options(_argspec.POLICY, name="a", text="a", endpoint=daemon.endpoint)
+    with pytest.raises(ApiError, match="text: has no value"):
+        _policy.ensure(client_for(params), dict(params, text=None), False)
