@@ -47,7 +47,8 @@ from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.call import Call
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext, ScopedNodeContext
-from blixard.services.base.resources import SUBJECT_FIELD, check_tenant_unchanged, named_records
+from blixard.services.base.ownership import check_owner
+from blixard.services.base.resources import SUBJECT_FIELD, named_records
 from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.orphans import orphan_backing_images
@@ -210,7 +211,7 @@ class Pipeline:
                 Code.UNAVAILABLE, f"not ready: {reason}", retry_after=1.0, reason=Reason.NOT_READY
             )
         validate_request(call.request)
-        check_tenant_unchanged(call, node_ctx.state)
+        check_owner(call, node_ctx.state)
         if call.method.effect is not Effect.REPLICATED:
             return CallContext(
                 node_ctx=node_ctx, call=call, digest=lambda: "", authorizer=self._call_authorizer

@@ -28,6 +28,7 @@ def with_tenant_warnings(method_key: str, handle: Callable[..., Any]) -> Callabl
     if (
         not fields
         or method.effect is Effect.READ
+        or method.name.startswith(("Delete", "Prune"))  # these create no tenant
         or "warnings" not in method.reply.__struct_fields__
     ):
         return handle

@@ -20,11 +20,14 @@ from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.networks import DropNetwork, PutNetwork
+from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.schedule import DropSchedule, PutSchedule
 from blixard.model.vm_fields import differing
+from blixard.model.vm_recovery import DeleteOldDisk
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.vm.tenant_transfer import transferred_images
@@ -409,6 +412,8 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
     For a transfer between tenants this is the previous owner. The audit record's `tenant=` field
     names the new owner.
     """
+    if command.level >= c.AUDIT_OWNERS_LEVEL and (owner := _record_owner(before, command.body)):
+        return owner
     match body := command.body:
         case c.CreateVm() | c.ImportVm():
             return body.vm.owner
@@ -434,6 +439,23 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
     else:
         return ""
     return "" if record is None else record.owner
+
+
+def _record_owner(before: ClusterState, body: c.Body) -> str:
+    """Return the tenant of the network, pool or old disk that a command changes, or ''."""
+    match body:
+        case PutNetwork():
+            return (before.networks.get(body.spec.name) or body).spec.tenant
+        case PutPool():
+            return (before.pools.get(body.spec.name) or body).spec.tenant
+        case DropNetwork() if body.name in before.networks:
+            return before.networks[body.name].spec.tenant
+        case DropPool() if body.name in before.pools:
+            return before.pools[body.name].spec.tenant
+        case DeleteOldDisk() if body.id in before.old_disks:
+            # The disk's VM may be deleted, and another tenant may have reused the VM's name.
+            return before.old_disks[body.id].owner
+    return ""
 
 
 def _ttl_field(from_ms: int, to_ms: int) -> str:

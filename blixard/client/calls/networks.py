@@ -30,9 +30,15 @@ class NetworkCalls(Calls):
         )
         return await self._unary(request, r.NetworkReply)
 
-    async def delete_network(self, name: str, *, dry_run: bool = False) -> r.NetworkReply:
-        """Delete a cluster network that no VM uses."""
-        return await self._unary(r.DeleteNetworkRequest(name=name, dry_run=dry_run), r.NetworkReply)
+    async def delete_network(
+        self, name: str, *, tenant: str = "", dry_run: bool = False
+    ) -> r.NetworkReply:
+        """Delete a cluster network that no VM uses.
+
+        :param tenant: fail unless the network belongs to this tenant.
+        """
+        request = r.DeleteNetworkRequest(name=name, dry_run=dry_run, tenant=tenant)
+        return await self._unary(request, r.NetworkReply)
 
     async def network(self, name: str) -> Network:
         """Return a cluster network."""

@@ -30,9 +30,15 @@ class PoolCalls(Calls):
         )
         return await self._unary(request, r.PoolReply)
 
-    async def delete_pool(self, name: str, *, dry_run: bool = False) -> r.PoolReply:
-        """Delete a storage pool that holds no disk."""
-        return await self._unary(r.DeletePoolRequest(name=name, dry_run=dry_run), r.PoolReply)
+    async def delete_pool(
+        self, name: str, *, tenant: str = "", dry_run: bool = False
+    ) -> r.PoolReply:
+        """Delete a storage pool that holds no disk.
+
+        :param tenant: fail unless the pool belongs to this tenant.
+        """
+        request = r.DeletePoolRequest(name=name, dry_run=dry_run, tenant=tenant)
+        return await self._unary(request, r.PoolReply)
 
     async def pool(self, name: str) -> Pool:
         """Return a storage pool."""

@@ -42,13 +42,20 @@ class ScheduleCalls(Calls):
         request = r.ListBackupSchedulesRequest(tenant=tenant)
         return (await self._unary(request, r.ListBackupSchedulesReply)).schedules
 
-    async def delete_backup_schedule(self, name: str) -> None:
-        """Delete a backup schedule, but keep its backups."""
-        await self._unary(r.DeleteBackupScheduleRequest(name=name), r.BackupScheduleReply)
+    async def delete_backup_schedule(self, name: str, *, tenant: str = "") -> None:
+        """Delete a backup schedule, but keep its backups.
+
+        :param tenant: fail unless the schedule belongs to this tenant.
+        """
+        request = r.DeleteBackupScheduleRequest(name=name, tenant=tenant)
+        await self._unary(request, r.BackupScheduleReply)
 
     async def prune_backup_schedule(
-        self, name: str, *, node: str = "", dry_run: bool = False
+        self, name: str, *, node: str = "", tenant: str = "", dry_run: bool = False
     ) -> r.PruneBackupScheduleReply:
-        """Delete the backups of a schedule that its retention rules do not keep."""
-        request = r.PruneBackupScheduleRequest(name=name, node=node, dry_run=dry_run)
+        """Delete the backups of a schedule that its retention rules do not keep.
+
+        :param tenant: fail unless the schedule belongs to this tenant.
+        """
+        request = r.PruneBackupScheduleRequest(name=name, node=node, dry_run=dry_run, tenant=tenant)
         return await self._unary(request, r.PruneBackupScheduleReply, timeout_seconds=PRUNE_SECONDS)

@@ -36,10 +36,13 @@ class SecurityGroupCalls(Calls):
         return await self._unary(request, r.SecurityGroupReply)
 
     async def delete_security_group(
-        self, name: str, *, dry_run: bool = False
+        self, name: str, *, tenant: str = "", dry_run: bool = False
     ) -> r.SecurityGroupReply:
-        """Delete a security group that has no VMs."""
-        request = r.DeleteSecurityGroupRequest(name=name, dry_run=dry_run)
+        """Delete a security group that has no VMs.
+
+        :param tenant: fail unless the group belongs to this tenant.
+        """
+        request = r.DeleteSecurityGroupRequest(name=name, dry_run=dry_run, tenant=tenant)
         return await self._unary(request, r.SecurityGroupReply)
 
     async def security_group(self, name: str) -> SecurityGroup:

@@ -178,6 +178,8 @@ NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18
 """Feature level that adds security groups."""
+AUDIT_OWNERS_LEVEL = 19
+"""Feature level from which audit records name the tenant of a network, a pool or an old disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19

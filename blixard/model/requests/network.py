@@ -21,6 +21,7 @@ class SetNetworkRequest(Value, frozen=True):
 class DeleteNetworkRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetNetworkRequest(Value, frozen=True):

@@ -21,6 +21,7 @@ class SetPoolRequest(Value, frozen=True):
 class DeletePoolRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetPoolRequest(Value, frozen=True):

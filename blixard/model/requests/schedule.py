@@ -26,6 +26,7 @@ class GetBackupScheduleRequest(Value, frozen=True):
 
 class DeleteBackupScheduleRequest(Value, frozen=True):
     name: str = ""
+    tenant: str = ""
 
 
 class BackupScheduleReply(Value, frozen=True):
@@ -53,6 +54,7 @@ class PruneBackupScheduleRequest(Value, frozen=True):
     name: str = ""
     node: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class RetainedBackup(Value, frozen=True):

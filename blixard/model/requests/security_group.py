@@ -22,6 +22,7 @@ class SetSecurityGroupRequest(Value, frozen=True):
 class DeleteSecurityGroupRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetSecurityGroupRequest(Value, frozen=True):

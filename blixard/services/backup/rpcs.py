@@ -95,7 +95,14 @@ RPCS = (
     Rpc(r.GetBackupScheduleRequest, schedules.get_backup_schedule, NAME),
     Rpc(r.ListBackupSchedulesRequest, schedules.list_backup_schedules, {**OWNER, **PAGE_RULES}),
     Rpc(
-        r.DeleteBackupScheduleRequest, schedules.delete_backup_schedule, NAME, level=SCHEDULES_LEVEL
+        r.DeleteBackupScheduleRequest,
+        schedules.delete_backup_schedule,
+        NAME | OWNER,
+        level=SCHEDULES_LEVEL,
     ),
-    Rpc(r.PruneBackupScheduleRequest, schedules.prune_backup_schedule, {"name": VM_NAME, **NODE}),
+    Rpc(
+        r.PruneBackupScheduleRequest,
+        schedules.prune_backup_schedule,
+        {"name": VM_NAME, **NODE, **OWNER},
+    ),
 )

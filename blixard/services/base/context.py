@@ -26,6 +26,7 @@ from blixard.security.policy import Resource
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import with_generated_values
 from blixard.services.base.node_context import NodeContext
+from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
 from blixard.state import feature_levels
 from blixard.state.access import quotas
@@ -82,8 +83,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
 
     def reauthorize(self) -> None:
-        """Authorize the call again, because the state may have changed."""
+        """Authorize the call and check its tenant again, because the state may have changed."""
         self.authorizer.reauthorize(self.node_ctx, self.call)
+        check_owner(self.call, self.node_ctx.state)
 
     def denial(self, method: Method, request: Value) -> BlixardError | None:
         """Return the authorization error that the caller would get for `method`, or None.

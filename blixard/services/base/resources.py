@@ -10,7 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, invalid
 from blixard.model.operation import OperationRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import DEFAULT
@@ -197,33 +197,10 @@ def default_tenant(principal: Principal) -> str:
     return principal.tenants[0] if len(principal.tenants) == 1 else ""
 
 
-def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
-    """Reject a request whose `tenant` is not the owner of the existing VM or volume.
-
-    Two tenants may choose the same VM name, and the second must not take over the first's VM.
-    A VM changes tenant only through `new_tenant`.
-
-    :raises BlixardError: FAILED_PRECONDITION.
-    """
-    requested_tenant = getattr(call.request, "tenant", "")
-    if call.method.resource is ResourceKind.BACKUPS:
-        # A backup may belong to a different tenant than the VM that now has the same name.
-        return
-    if not requested_tenant or call.method.resource not in {ResourceKind.VM, ResourceKind.VOLUME}:
-        return
-    kind, name, record = _FINDERS[call.method.resource](state, call.request)
-    new_tenant = getattr(call.request, "new_tenant", "")
-    if record is not None and record.owner not in {requested_tenant, new_tenant}:
-        remedy = (
-            "use new_tenant to transfer the VM"
-            if kind == "vm"
-            else "a volume can only be transferred together with its VM"
-        )
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"{kind} {name} belongs to tenant {record.owner}: {remedy}",
-            field="tenant",
-        )
+def subject_record(call: Call, state: ClusterState) -> Record | None:
+    """Return the existing VM, image or volume that a call acts on, or None."""
+    find = _FINDERS.get(call.method.resource)
+    return None if find is None else find(state, call.request)[2]
 
 
 def new_owner(principal: Principal, requested: str) -> str:

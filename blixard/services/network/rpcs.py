@@ -19,7 +19,12 @@ RPCS = (
         check=networks.check_set_network,
         level=NETWORKS_LEVEL,
     ),
-    Rpc(r.DeleteNetworkRequest, service.delete_network, _NAME, level=NETWORKS_LEVEL),
+    Rpc(
+        r.DeleteNetworkRequest,
+        service.delete_network,
+        _NAME | networks.OWNER_OR_ALL,
+        level=NETWORKS_LEVEL,
+    ),
     Rpc(r.GetNetworkRequest, service.get_network, _NAME),
     Rpc(r.ListNetworksRequest, service.list_networks),
 )

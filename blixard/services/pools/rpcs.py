@@ -9,6 +9,7 @@ from blixard.services.base.rpc import Rpc
 from blixard.services.pools import service
 from blixard.services.validation import pools
 from blixard.services.validation.fields import NAME
+from blixard.services.validation.networks import OWNER_OR_ALL
 
 RPCS = (
     Rpc(
@@ -18,7 +19,7 @@ RPCS = (
         check=pools.check_set_pool,
         level=POOLS_LEVEL,
     ),
-    Rpc(r.DeletePoolRequest, service.delete_pool, NAME, level=POOLS_LEVEL),
+    Rpc(r.DeletePoolRequest, service.delete_pool, NAME | OWNER_OR_ALL, level=POOLS_LEVEL),
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
 )

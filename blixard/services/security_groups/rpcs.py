@@ -21,7 +21,12 @@ RPCS = (
         check=check_set_security_group,
         level=SECURITY_GROUPS_LEVEL,
     ),
-    Rpc(r.DeleteSecurityGroupRequest, service.delete_group, _NAME, level=SECURITY_GROUPS_LEVEL),
+    Rpc(
+        r.DeleteSecurityGroupRequest,
+        service.delete_group,
+        _NAME | _TENANT,
+        level=SECURITY_GROUPS_LEVEL,
+    ),
     Rpc(r.GetSecurityGroupRequest, service.get_group, _NAME),
     Rpc(r.ListSecurityGroupsRequest, service.list_groups, _TENANT),
 )

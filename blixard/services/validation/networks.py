@@ -14,6 +14,7 @@ from blixard.model.syntax import vlans
 from blixard.model.syntax.rule import Rule, check_fields, optional
 from blixard.model.vm import BUILT_IN_NETWORKS
 from blixard.services.validation.fields import TENANT
+from blixard.services.validation.policies import tenant_or_default
 
 FIELDS = tuple(name for name in NetworkSpec.__struct_fields__ if name != "name")
 NODES_MAX = 1000
@@ -63,6 +64,7 @@ def _check_mask(value: tuple[str, ...], field: str) -> None:
 
 
 NAME = v.NIC["network"]._replace(required=True)
+OWNER_OR_ALL = {"tenant": optional(tenant_or_default(TENANT))}
 MASK = Rule(_check_mask, {"items": {"type": "string", "enum": ["name", *FIELDS]}})
 SPEC: Mapping[str, Rule] = {
     "name": NAME,

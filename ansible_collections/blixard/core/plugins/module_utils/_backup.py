@@ -14,6 +14,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import change
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._exports import restore_backup_file
+from ansible_collections.blixard.core.plugins.module_utils._tenants import require_owner
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, format_count, seconds, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
@@ -266,6 +267,7 @@ def _verify(client: Client, params: dict, check_mode: bool) -> dict:
 def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _single_backup_id(params), params["new_name"] or params["name"]
     old = find(client, name)
+    require_owner(f"vm {name}", old, params["tenant"])
     if params["host_is_off"] and not params["replace"]:
         raise ApiError(
             "invalid_argument",
@@ -320,6 +322,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _single_backup_id(params), params["new_volume"]
     try:
         volume = client.call("VolumeService/GetVolume", {"name": name})["volume"]
+        require_owner(f"volume {name}", volume, params["tenant"])
         return {"changed": False, "volume": volume, "msg": f"volume {name} already exists and was not changed"}
     except ApiError as error:
         if error.code != "not_found":

@@ -10,8 +10,10 @@ from ansible_collections.blixard.core.plugins.module_utils._backup import IDLE_T
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant, require_owner
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds, string_map
 
+DELETE, PRUNE = "BackupScheduleService/DeleteBackupSchedule", "BackupScheduleService/PruneBackupSchedule"
 FIELDS = {
     "vms": "vms",
     "labels": "labels",
@@ -37,8 +39,10 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         return _prune(client, params, check_mode)
     old = _find(client, name)
     if params["state"] == "absent":
-        if old is not None and not check_mode:
-            client.call("BackupScheduleService/DeleteBackupSchedule", {"name": name})
+        if check_mode:  # the method has no dry run
+            require_owner(f"schedule {name}", old, params["tenant"])
+        elif old is not None:
+            call_for_tenant(client, "schedule", DELETE, {"name": name}, params["tenant"])
         return dict(change_result(f"schedule {name}", _diff_fields(old), None, check_mode), schedule=None)
     given = _given_fields(params)
     if old is not None and not given and params["tenant"] in (None, old["tenant"]):
@@ -92,7 +96,7 @@ def _prune(client: Client, params: dict, check_mode: bool) -> dict:
             raise ApiError("invalid_argument", message, field=option)
     request = {"name": params["name"], "node": params["node"] or "", "dry_run": check_mode}
     try:
-        reply = client.call("BackupScheduleService/PruneBackupSchedule", request, IDLE_TIMEOUT_SECONDS)
+        reply = call_for_tenant(client, "schedule", PRUNE, request, params["tenant"], IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         if not check_mode:
             raise

@@ -11,6 +11,11 @@ import json
 from ansible_collections.blixard.core.plugins.module_utils._checksums import is_url, resolve_checksum
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._http import file_hash, file_size
+from ansible_collections.blixard.core.plugins.module_utils._tenants import (
+    find_resource,
+    require_owner,
+    transfer_warnings,
+)
 from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, string_map
 
 WATCH_IDLE_TIMEOUT_SECONDS = 90.0
@@ -34,7 +39,10 @@ def ensure(client, params, check_mode):
             raise ApiError("invalid_argument", "requires the option url", field=option)
     if params["state"] == "absent":
         return _ensure_absent(client, params, check_mode)
+    warnings = transfer_warnings(client, "image", _identity(params), params["tenant"])
     result = _ensure_present(client, params, check_mode)
+    if warnings:
+        result["warnings"] = warnings + result.get("warnings", [])
     imported = result.pop("brought", False)
     if not _placement_fields(params) or check_mode:
         return result
@@ -71,9 +79,12 @@ def info(client, params):
 
 
 def _ensure_absent(client, params, check_mode):
-    reply = client.call(
-        "VmImageService/ApplyVmImage", dict(_identity(params), absent=True, dry_run=check_mode)
-    )
+    request = dict(_identity(params), absent=True, dry_run=check_mode)
+    if params["tenant"]:
+        request["tenant"] = params["tenant"]
+        # Daemons before 0.14.0 ignore the tenant of a deletion.
+        require_owner("image " + _label(params), _lookup(client, params), params["tenant"])
+    reply = client.call("VmImageService/ApplyVmImage", request)
     if not reply["changed"]:
         text = "is already absent"
     else:
@@ -291,12 +302,7 @@ def _import(client, params):
 
 
 def _lookup(client, params):
-    try:
-        return client.call("VmImageService/GetVmImage", _identity(params))["image"]
-    except ApiError as error:
-        if error.code == "not_found":
-            return None
-        raise
+    return find_resource(client, "image", _identity(params))
 
 
 def _identity(params):

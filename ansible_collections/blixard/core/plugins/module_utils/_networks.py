@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
+from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 
 BUILT_IN = ("user", "nat")
 FIELDS = ("name", "tenant", "nodes", "subnet", "mtu", "bridge", "vlan", "trunk")
-ALL_TENANTS = "*"
-"""An empty option counts as omitted, so that an empty variable cannot open a network to all tenants."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -25,20 +25,16 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     subject = f"network {params['name']}"
     if params["state"] == "absent":
-        try:
-            reply = client.call("NetworkService/DeleteNetwork", {"name": params["name"], "dry_run": check_mode})
-        except ApiError as error:
-            if error.code != "not_found":
-                raise
-            return dict(change_result(subject, None, None, check_mode), network=None)
-    else:
-        spec = {field: params[field] for field in FIELDS if params[field] is not None}
-        if spec.get("tenant") == ALL_TENANTS:
-            spec["tenant"] = ""
-        request = {"spec": spec, "update_mask": list(spec), "dry_run": check_mode}
-        reply = client.call("NetworkService/SetNetwork", request)
+        result = delete(client, "network", "NetworkService/DeleteNetwork", params, check_mode)
+        return dict(result, network=None)
+    spec = {field: params[field] for field in FIELDS if params[field] is not None}
+    if spec.get("tenant") == ALL_TENANTS:
+        spec["tenant"] = ""
+    request = {"spec": spec, "update_mask": list(spec), "dry_run": check_mode}
+    warnings = transfer_warnings(client, "network", {"name": params["name"]}, params["tenant"])
+    reply = client.call("NetworkService/SetNetwork", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
-    return dict(result, network=reply["network"])
+    return dict(result, network=reply["network"], **({"warnings": warnings} if warnings else {}))
 
 
 def info(client: Client, params: dict) -> dict:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._networks import ALL_TENANTS
+from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
+from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory")
@@ -22,26 +22,22 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     subject = f"pool {params['name']}"
     if params["state"] == "absent":
-        try:
-            reply = client.call("PoolService/DeletePool", {"name": params["name"], "dry_run": check_mode})
-        except ApiError as error:
-            if error.code != "not_found":
-                raise
-            return dict(change_result(subject, None, None, check_mode), pool=None)
-    else:
-        spec = {field: params[field] for field in FIELDS if params[field] is not None}
-        if spec.get("tenant") == ALL_TENANTS:
-            spec["tenant"] = ""
-        if params["quotas"] is not None:
-            spec["quotas_mib"] = {
-                tenant: 0 if str(size) == "0" else mib("quotas", str(size)) for tenant, size in params["quotas"].items()
-            }
-        request = {"spec": dict(spec, name=params["name"]), "update_mask": ["name", *spec], "dry_run": check_mode}
-        reply = client.call("PoolService/SetPool", request)
+        result = delete(client, "pool", "PoolService/DeletePool", params, check_mode)
+        return dict(result, pool=None)
+    spec = {field: params[field] for field in FIELDS if params[field] is not None}
+    if spec.get("tenant") == ALL_TENANTS:
+        spec["tenant"] = ""
+    if params["quotas"] is not None:
+        spec["quotas_mib"] = {
+            tenant: 0 if str(size) == "0" else mib("quotas", str(size)) for tenant, size in params["quotas"].items()
+        }
+    request = {"spec": dict(spec, name=params["name"]), "update_mask": ["name", *spec], "dry_run": check_mode}
+    warnings = transfer_warnings(client, "pool", {"name": params["name"]}, params["tenant"])
+    reply = client.call("PoolService/SetPool", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
     nodes = [] if check_mode or reply["pool"] is None else reply["pool"]["nodes"]
-    problems = [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
-    return dict(result, pool=reply["pool"], **({"warnings": problems} if problems else {}))
+    warnings += [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
+    return dict(result, pool=reply["pool"], **({"warnings": warnings} if warnings else {}))
 
 
 def info(client: Client, params: dict) -> dict:

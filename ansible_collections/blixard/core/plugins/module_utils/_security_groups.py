@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 
@@ -19,20 +20,14 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     subject = f"security group {params['name']}"
     if params["state"] == "absent":
-        request = {"name": params["name"], "dry_run": check_mode}
-        try:
-            reply = client.call("SecurityGroupService/DeleteSecurityGroup", request)
-        except ApiError as error:
-            if error.code != "not_found":
-                raise
-            return dict(change_result(subject, None, None, check_mode), group=None)
-    else:
-        spec = {field: params[field] for field in ("name", "description") if params[field] is not None}
-        for field in ("ingress", "egress"):
-            if params[field] is not None:
-                spec[field] = [_rule(rule, f"{field}[{index}]") for index, rule in enumerate(params[field])]
-        request = {"spec": spec, "update_mask": list(spec), "tenant": params["tenant"] or "", "dry_run": check_mode}
-        reply = client.call("SecurityGroupService/SetSecurityGroup", request)
+        result = delete(client, "security group", "SecurityGroupService/DeleteSecurityGroup", params, check_mode)
+        return dict(result, group=None)
+    spec = {field: params[field] for field in ("name", "description") if params[field] is not None}
+    for field in ("ingress", "egress"):
+        if params[field] is not None:
+            spec[field] = [_rule(rule, f"{field}[{index}]") for index, rule in enumerate(params[field])]
+    request = {"spec": spec, "update_mask": list(spec), "tenant": params["tenant"] or "", "dry_run": check_mode}
+    reply = client.call("SecurityGroupService/SetSecurityGroup", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
     return dict(result, group=reply["group"])
 

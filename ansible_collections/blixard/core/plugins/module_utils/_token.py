@@ -26,11 +26,12 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
     :raises ApiError: if an option is invalid or an API call fails.
     """
     if params["session"] is not None:
-        return _end_session(client, params["session"], check_mode)
+        return _end_session(client, params["session"], params["tenants"], check_mode)
     if params["name"] is None:  # Ansible accepts null as one of the required options
         raise ApiError("invalid_argument", "has no value: set name or session", field="name")
     old = _find_active(client, params["name"])
     if params["state"] == "absent":
+        _require_tenants(old, params["tenants"])
         if old and not check_mode:
             client.call(REVOKE, {"id": old["id"]})
         return _result(params, old, None, check_mode)
@@ -65,13 +66,22 @@ def info(client: Client, params: dict) -> dict:
     return {"changed": False, "tokens": tokens, "msg": format_count(len(tokens), "token")}
 
 
-def _end_session(client: Client, session_id: str, check_mode: bool) -> dict:
+def _end_session(client: Client, session_id: str, tenants: list | None, check_mode: bool) -> dict:
     sessions = client.call("SessionService/ListSessions", {})["sessions"]
     old = next((session for session in sessions if session["id"] == session_id), None)
+    _require_tenants(old, tenants)
     if old and not check_mode:
         client.call(REVOKE, {"id": session_id})
     before = old and {key: old[key] for key in ("name", "role", "tenants")}
     return dict(change_result(f"session {session_id}", before, None, check_mode), token=None, secret=None)
+
+
+def _require_tenants(token: dict | None, tenants: list | None) -> None:
+    """Refuse to revoke a token that has none of the task's tenants. A token's tenants never change."""
+    if token and tenants and set(tenants).isdisjoint(token["tenants"]):
+        fact = f"belongs to tenant {', '.join(token['tenants'])}" if token["tenants"] else "serves all tenants"
+        message = f"token {token['name']} {fact}: check the name and the tenants"
+        raise ApiError("failed_precondition", message, field="tenants")
 
 
 def _find_active(client: Client, name: str) -> dict | None:

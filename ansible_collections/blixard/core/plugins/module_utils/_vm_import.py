@@ -12,6 +12,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import change
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._http import file_size
+from ansible_collections.blixard.core.plugins.module_utils._tenants import require_owner
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
@@ -87,6 +88,7 @@ def _initial_fields(params: dict) -> dict:
 def _create_if_missing(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:
     name = params["name"]
     vm = find(client, name)
+    require_owner(f"vm {name}", vm, params["tenant"])
     if vm is not None:
         return {"changed": False, "vm": vm, "msg": f"vm {name} already exists"}
     with map_error_fields({"spec.name": "name"}):

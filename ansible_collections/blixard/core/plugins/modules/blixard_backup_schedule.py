@@ -80,7 +80,7 @@ options:
   tenant:
     description: >-
       Limit a new schedule to the VMs of this tenant. By default, the schedule covers the caller's
-      tenants.
+      tenants. In any O(state), the task fails if an existing schedule is not limited to this tenant.
     type: str
 attributes:
   check_mode:

@@ -94,6 +94,8 @@ options:
       - Tenant that owns the image. The default for a new image is the token's tenant, or
         V(default).
       - All tenants can use the images of the tenant V(shared).
+      - With O(state=absent), the task fails unless the image belongs to this tenant. Otherwise an
+        existing image is transferred to this tenant, with a warning.
     type: str
     version_added: "0.4.0"
   sha256:

@@ -29,9 +29,11 @@ options:
     choices: [present, absent]
     default: present
   tenant:
-    description: >-
-      The only tenant whose VMs may use the network. V(*) admits all tenants, which is the default
-      for a new network.
+    description:
+      - The only tenant whose VMs may use the network. V(*) admits all tenants, which is the default
+        for a new network.
+      - With O(state=absent), the task fails unless the network belongs to this tenant. Otherwise an
+        existing network is transferred to this tenant, with a warning.
     type: str
   nodes:
     description: The nodes on which VMs may use the network. An empty list admits all nodes.

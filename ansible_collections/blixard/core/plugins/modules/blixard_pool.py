@@ -38,7 +38,10 @@ options:
     type: list
     elements: str
   tenant:
-    description: The only tenant that may use the pool, or V(*) for all tenants.
+    description:
+      - The only tenant that may use the pool, or V(*) for all tenants.
+      - With O(state=absent), the task fails unless the pool belongs to this tenant. Otherwise an
+        existing pool is transferred to this tenant, with a warning.
     type: str
   plain_directory:
     description: Whether O(path) may be a directory that is not a mount point.

@@ -26,7 +26,9 @@ options:
     choices: [present, absent]
     default: present
   tenant:
-    description: The tenant of a new group. By default, the caller's tenant.
+    description:
+      - The tenant of a new group. By default, the caller's tenant.
+      - In any O(state), the task fails if the group belongs to another tenant.
     type: str
   description:
     description: A description of the group.

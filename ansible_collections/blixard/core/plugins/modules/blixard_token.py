@@ -37,6 +37,7 @@ options:
     description:
       - Tenants that the token can access. An empty list means all tenants. By default, a new token
         gets the caller's tenants and an existing token keeps its tenants.
+      - With O(state=absent), the task fails unless the token is restricted to at least one of these tenants.
     type: list
     elements: str
   delegated:

@@ -1,0 +1,69 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Restricts a task to the resources of the task's tenant."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+
+ALL_TENANTS = "*"
+"""An empty option counts as omitted, so that an empty variable cannot open a resource to all tenants."""
+
+_GETTERS = {
+    "image": ("VmImageService/GetVmImage", "image"),
+    "network": ("NetworkService/GetNetwork", "network"),
+    "pool": ("PoolService/GetPool", "pool"),
+    "schedule": ("BackupScheduleService/GetBackupSchedule", "schedule"),
+    "security group": ("SecurityGroupService/GetSecurityGroup", "group"),
+}
+"""Kind of resource -> the method that returns it, and the field of the reply."""
+
+
+def require_owner(subject: str, resource: dict | None, tenant: str | None) -> None:
+    """Raise an ApiError if `tenant` is set, and an existing resource has another owner."""
+    if tenant and resource is not None and _owner(resource) != tenant:
+        owner = _owner(resource)
+        fact = "serves all tenants" if owner == ALL_TENANTS else f"belongs to tenant {owner}"
+        raise ApiError("failed_precondition", f"{subject} {fact}: check the name and the tenant", field="tenant")
+
+
+def call_for_tenant(client: Client, kind: str, method: str, request: dict, tenant: str | None, *more: Any) -> dict:
+    """Call a method that must fail unless the named resource belongs to `tenant`, if that is set."""
+    if tenant:
+        try:
+            return client.call(method, dict(request, tenant=tenant), *more)
+        except ApiError as error:
+            if (error.code, error.field) != ("invalid_argument", "tenant"):
+                raise
+        # Daemons before 0.14.0 reject the field, so the owner is compared here.
+        require_owner(f"{kind} {request['name']}", find_resource(client, kind, {"name": request["name"]}), tenant)
+    return client.call(method, request, *more)
+
+
+def transfer_warnings(client: Client, kind: str, identity: dict, tenant: str | None) -> list[str]:
+    """Return a warning if setting `tenant` takes an image, network or pool away from another tenant."""
+    resource = find_resource(client, kind, identity) if tenant else None
+    if resource is None or _owner(resource) in (tenant, ALL_TENANTS):
+        return []
+    effect = "opens it to all tenants" if tenant == ALL_TENANTS else f"transfers it to tenant {tenant}"
+    return [f"{kind} {':'.join(identity.values())} belongs to tenant {_owner(resource)}, and this task {effect}"]
+
+
+def find_resource(client: Client, kind: str, identity: dict) -> dict | None:
+    """Return the resource with the name in `identity`, or None."""
+    method, field = _GETTERS[kind]
+    try:
+        return client.call(method, identity)[field]
+    except ApiError as error:
+        if error.code != "not_found":
+            raise
+        return None
+
+
+def _owner(resource: dict) -> str:
+    return (resource if "tenant" in resource else resource["spec"])["tenant"] or ALL_TENANTS
