@@ -81,9 +81,7 @@ class CallbackModule(CallbackBase):
             return
         if not _is_loop(result):
             self._line(result, _status(result))
-        diff = self._diffs.pop(_key(result), "")
-        if diff:
-            self._display.display(diff.rstrip("\n"))
+            self._show_diff(result)
 
     def v2_runner_on_failed(self, result, ignore_errors=False):
         if not _is_loop(result):
@@ -99,6 +97,7 @@ class CallbackModule(CallbackBase):
     def v2_runner_item_on_ok(self, result):
         if not isinstance(_task(result), TaskInclude):
             self._line(result, _status(result), item=True)
+            self._show_diff(result)
 
     def v2_runner_item_on_failed(self, result):
         self._line(result, "failed", item=True)
@@ -112,10 +111,10 @@ class CallbackModule(CallbackBase):
         self._line(result, "retrying", text="{0} attempts left".format(left))
 
     def v2_on_file_diff(self, result):
-        # This hook runs before the task's result line is printed, so keep the diff and print it afterwards.
-        found = _data(result).get("results", [_data(result)])
-        diffs = [entry["diff"] for entry in found if entry.get("diff") and entry.get("changed")]
-        self._diffs[_key(result)] = "".join(self._get_diff(diff) for diff in diffs)
+        # This hook runs before the line of a task or loop item is printed, so keep the diff and print it afterwards.
+        data = _data(result)
+        if data.get("diff") and data.get("changed"):
+            self._diffs[_key(result)] = self._get_diff(data["diff"])
 
     def v2_playbook_on_include(self, included_file):
         if not self._display.verbosity:
@@ -169,6 +168,11 @@ class CallbackModule(CallbackBase):
             if self._display.verbosity and status == "failed":
                 self._handle_exception(data)
             self._display.display(textwrap.indent(self._dump_results(data, indent=4), "    "))
+
+    def _show_diff(self, result):
+        diff = self._diffs.pop(_key(result), "")
+        if diff:
+            self._display.display(diff.rstrip("\n"))
 
     def _column(self, result):
         """Return the task's label for its first line, and padding for later lines."""

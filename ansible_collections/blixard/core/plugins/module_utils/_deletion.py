@@ -2,14 +2,17 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Deletes networks, pools and security groups, whose API methods have the same form."""
+"""Deletes networks, pools and security groups, and predicts the deletion of a resource that is still in use."""
 
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant
+from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant, find_resource
+
+_DIFF_FIELDS = ("name", "version", "tenant", "sha256", "size_mib", "pool")
+"""The fields that a diff shows in addition to the resource's `spec`, if it has one."""
 
 
 def delete(client: Client, kind: str, method: str, params: dict, check_mode: bool) -> dict:
@@ -21,7 +24,23 @@ def delete(client: Client, kind: str, method: str, params: dict, check_mode: boo
     try:
         reply = call_for_tenant(client, kind, method, request, params["tenant"])
     except ApiError as error:
-        if error.code != "not_found":
+        if error.code == "not_found":
+            return change_result(subject, None, None, check_mode)
+        if not check_mode:
             raise
-        return change_result(subject, None, None, check_mode)
+        return assumed_deletion(client, kind, {"name": params["name"]}, error)
     return change_result(subject, reply["before"], None, check_mode)
+
+
+def assumed_deletion(client: Client, kind: str, identity: dict, error: ApiError) -> dict:
+    """Return the check mode result for a resource that is in use, because an earlier task may remove its users.
+
+    :raises ApiError: `error`, if the dry run of the deletion failed for another reason.
+    """
+    if (error.code, error.field) != ("failed_precondition", "name"):
+        raise error
+    resource = find_resource(client, kind, identity) or {}
+    fields = {**{field: resource.get(field) for field in _DIFF_FIELDS}, **resource.get("spec", {})}
+    before = {field: value for field, value in fields.items() if value}
+    result = change_result(f"{kind} {':'.join(identity.values())}", before or None, None, True)
+    return dict(result, warnings=[f"{error.message}. Check mode assumes that an earlier task resolves this"])

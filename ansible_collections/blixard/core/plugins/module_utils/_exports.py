@@ -17,7 +17,7 @@ from contextlib import closing
 from itertools import chain
 from typing import BinaryIO, Iterable, Iterator
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._files import atomic_write, convert_write_errors
@@ -60,7 +60,7 @@ def export_image(client: Client, params: dict, check_mode: bool) -> dict:
     except ApiError as error:
         if not check_mode:
             raise
-        return error.check_mode_result(dest)
+        return dict(error.check_mode_result(dest), dest=dest, diff=diff(dest, before, {"image": params["name"]}))
     after = {"size": found["size_bytes"], "sha256": found["sha256"]}
 
     def receive(extents: Iterator[dict]) -> None:
@@ -97,10 +97,11 @@ def export_vm(client: Client, params: dict, check_mode: bool) -> dict:
     except ApiError as error:
         if not check_mode:
             raise
+        planned = {"dest": dest, "diff": diff(dest, before, {"vm": params["name"]})}
         if (error.code, error.field) != ("failed_precondition", "name"):
-            return error.check_mode_result(dest)
+            return dict(planned, **error.check_mode_result(dest))
         warning = f"{error.message}. Check mode assumes that an earlier task resolves this"
-        return {"changed": True, "msg": f"{dest} would be written", "warnings": [warning]}
+        return dict(planned, changed=True, msg=f"{dest} would be written", warnings=[warning])
     return _result(dest, before, after, check_mode)
 
 

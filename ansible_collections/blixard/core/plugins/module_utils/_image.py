@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 
+from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._checksums import is_url, resolve_checksum
+from ansible_collections.blixard.core.plugins.module_utils._deletion import assumed_deletion
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._http import file_hash, file_size
 from ansible_collections.blixard.core.plugins.module_utils._tenants import (
@@ -84,7 +86,12 @@ def _ensure_absent(client, params, check_mode):
         request["tenant"] = params["tenant"]
         # Daemons before 0.14.0 ignore the tenant of a deletion.
         require_owner("image " + _label(params), _lookup(client, params), params["tenant"])
-    reply = client.call("VmImageService/ApplyVmImage", request)
+    try:
+        reply = client.call("VmImageService/ApplyVmImage", request)
+    except ApiError as error:
+        if not check_mode:
+            raise
+        return _assumed_result(assumed_deletion(client, "image", _identity(params), error))
     if not reply["changed"]:
         text = "is already absent"
     else:
@@ -97,7 +104,12 @@ def _update_existing(client, params, check_mode):
     image = _lookup(client, params)
     if image is None:
         message = "there is no image {0}: set path, node_path or url".format(_label(params))
-        raise ApiError("not_found", message, field="name")
+        error = ApiError("not_found", message, field="name")
+        if not check_mode:
+            raise error
+        after = dict(_desired_fields(params), **_placement_fields(params).get("placing", {}))
+        changes = diff("image " + _label(params), None, after)
+        return _assumed_result(dict(error.check_mode_result(_label(params)), diff=changes))
     reply = _apply(client, params, dict(_desired_fields(params), sha256=image["sha256"]), check_mode)
     return _compared_result(params, reply, image["sha256"], image["size_bytes"], check_mode)
 
@@ -125,8 +137,7 @@ def _apply_placement(client, params, result):
     image = result["image"]
     reply = _apply(client, params, dict(_identity(params), sha256=image["sha256"]), False)
     if reply["changed"]:
-        diff = dict(result["diff"], after=reply["after"])
-        result = dict(result, changed=True, diff=diff)
+        result = dict(result, changed=True, diff=dict(result["diff"], after=reply["after"]))
     return dict(result, image=reply["image"])
 
 
@@ -374,6 +385,11 @@ def _result(params, reply, image, message):
         "transferred": {"origin": {}, "peers": {}},
         "msg": message,
     }
+
+
+def _assumed_result(result):
+    """Complete a check mode result that the cluster could not plan."""
+    return dict(result, image=None, transferred={"origin": {}, "peers": {}})
 
 
 def _yaml(image):

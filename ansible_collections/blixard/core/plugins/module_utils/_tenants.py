@@ -20,6 +20,7 @@ _GETTERS = {
     "pool": ("PoolService/GetPool", "pool"),
     "schedule": ("BackupScheduleService/GetBackupSchedule", "schedule"),
     "security group": ("SecurityGroupService/GetSecurityGroup", "group"),
+    "volume": ("VolumeService/GetVolume", "volume"),
 }
 """Kind of resource -> the method that returns it, and the field of the reply."""
 

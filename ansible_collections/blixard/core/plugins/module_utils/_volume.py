@@ -6,7 +6,10 @@
 
 from __future__ import annotations
 
+from ansible_collections.blixard.core.plugins.module_utils._change import diff
+from ansible_collections.blixard.core.plugins.module_utils._deletion import assumed_deletion
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._tenants import find_resource
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 WAIT_MARGIN_SECONDS = 10.0
@@ -38,7 +41,12 @@ def ensure(client, params, check_mode):
         request["pool"] = params["pool"]
     if params["tenant"] is not None:
         request["tenant"] = params["tenant"]
-    reply = client.call("VolumeService/ApplyVolume", request)
+    try:
+        reply = client.call("VolumeService/ApplyVolume", request)
+    except ApiError as error:
+        if not check_mode:
+            raise
+        return _assumed_result(client, request, error)
     result = _result(params, reply, check_mode)
     if params["wait"] and not check_mode and reply["volume"] is not None:
         try:
@@ -47,6 +55,20 @@ def ensure(client, params, check_mode):
             error.partial = result
             raise
     return result
+
+
+def _assumed_result(client, request, error):
+    """Return the check mode result for a dry run that failed because earlier tasks have not been applied."""
+    identity = {"name": request["name"]}
+    if request["absent"]:
+        return dict(assumed_deletion(client, "volume", identity, error), volume=None, actions=["delete"])
+    if error.field == "size_mib" and "size_mib" not in request:
+        error = ApiError("not_found", "the volume does not exist, and the task sets no size", field="name")
+    result = error.check_mode_result(request["name"])
+    volume = find_resource(client, "volume", identity)
+    after = {field: request[field] for field in ("name", "size_mib", "pool", "tenant") if field in request}
+    before = volume and {field: volume[field] for field in after}
+    return dict(result, diff=diff("volume " + request["name"], before, after), volume=volume, actions=[])
 
 
 def _wait_until_applied(client, params):
