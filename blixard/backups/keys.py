@@ -13,7 +13,10 @@ import pyrage
 from blixard.backups.cipher import PLAIN, Cipher, KeyedCipher
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax.text_files import NotText, decode
 from blixard.security import keyfiles
+
+_KEY_PREFIX = "AGE-SECRET-KEY-1"
 
 
 def create_key(path: Path) -> Cipher:
@@ -39,14 +42,27 @@ def load_cipher(path: Path | None) -> Cipher:
     if path is None:
         return PLAIN
     try:
-        lines = map(str.strip, keyfiles.read_private(path).decode("utf-8", "replace").splitlines())
-        (identity,) = (line for line in lines if line and not line.startswith("#"))
-        return KeyedCipher(identity)
+        return _parse_key(decode(keyfiles.read_private(path)))
     except OSError as error:
         problem = f"cannot be read ({error.strerror}): copy the store's key to that path"
-    except ValueError:
-        problem = (
-            "must contain exactly one line AGE-SECRET-KEY-1..., as 'blixard vm backup keygen' "
-            "and age-keygen write it"
-        )
+    except NotText as error:
+        problem = f"is not a text file ({error})"
+    except ValueError as error:
+        problem = str(error)
     raise BlixardError(Code.FAILED_PRECONDITION, f"the backup key {path} {problem}", field="store")
+
+
+def _parse_key(text: str) -> Cipher:
+    """Return the cipher for a key file's text. The message of a ValueError never quotes the key."""
+    lines = [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
+    if len(lines) != 1 or not lines[0].upper().startswith(_KEY_PREFIX):
+        raise ValueError(
+            f"must contain exactly one line {_KEY_PREFIX}..., as 'blixard vm backup keygen' and "
+            "age-keygen write it"
+        )
+    try:
+        return KeyedCipher(lines[0].upper())
+    except ValueError:
+        raise ValueError(
+            "has a wrong checksum, so a character is mistyped or missing: copy the key again"
+        ) from None

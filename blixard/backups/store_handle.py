@@ -15,8 +15,8 @@ import errno
 import queue
 import sqlite3
 import time
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Thread
 from typing import Any, TypeVar
@@ -26,7 +26,7 @@ import structlog
 from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
 from blixard.backups.chunks import ChunkStore
-from blixard.backups.directory import StoreDirectory
+from blixard.backups.directory import StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
@@ -56,6 +56,7 @@ class OpenStore:
     :param held_leases: the names of the leases that this process holds.
     :param key_path: the key file of an encrypted store. Each job reads the file again, so a key
         that is installed later needs no restart.
+    :param node: the node's name, for error messages; '' outside a daemon.
     """
 
     def __init__(
@@ -66,7 +67,9 @@ class OpenStore:
         owner: str,
         held_leases: set[str],
         key_path: Path | None,
+        node: str = "",
     ) -> None:
+        self._node = node
         self.name, self.path, self.index_path = name, path, index_path
         self._owner, self._held_leases, self.key_path = owner, held_leases, key_path
         self.lease: Lease | None = None
@@ -82,8 +85,11 @@ class OpenStore:
     def directory(self) -> StoreDirectory:
         """The store's files."""
         if self._directory is None:
-            cipher = load_cipher(self.key_path)
-            self._directory = StoreDirectory(self.name, self.path, self.heartbeat_or_abort, cipher)
+            with self._node_in_errors():
+                cipher = load_cipher(self.key_path)
+                self._directory = StoreDirectory(
+                    self.name, self.path, self.heartbeat_or_abort, cipher
+                )
             self.timeout = STEP_TIMEOUT_SECONDS
         return self._directory
 
@@ -98,6 +104,21 @@ class OpenStore:
                     raise
                 self._chunks = self._open_chunks()
         return self._chunks
+
+    def initialise(self) -> bool:
+        """Make the directory a store; return False if it already is one."""
+        with self._node_in_errors():
+            return initialise(self.path, load_cipher(self.key_path))
+
+    @contextmanager
+    def _node_in_errors(self) -> Iterator[None]:
+        """Name the node in errors, because a key or a mount can be missing on only one node."""
+        try:
+            yield
+        except BlixardError as error:
+            if self._node:
+                error.message = f"on node {self._node}, {error.message}"
+            raise
 
     def take_lease(self, purpose: LeasePurpose) -> Lease:
         """Take a lease, which is held until `release_lease` or the end of the job."""

@@ -11,9 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from blixard.backups import directory as files
 from blixard.backups.health import StoreHealth, read_health
-from blixard.backups.keys import load_cipher
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
 from blixard.backups.pruning import Pruner, PruneResult
@@ -45,6 +43,7 @@ class BackupStores:
     :param old_keys: the cluster key files of other clusters, for decrypting the cloud-init
         user-data in backups that those clusters made.
     :param on_failure: called on an unexpected exception in a background task.
+    :param node: the node's name, for error messages.
     """
 
     def __init__(
@@ -56,9 +55,10 @@ class BackupStores:
         on_failure: Callable[[BaseException], None],
         keys: Mapping[str, Path],
         old_keys: Sequence[Path] = (),
+        node: str = "",
     ) -> None:
         self.paths, self.keys, self.old_keys = paths, keys, old_keys
-        self._indexes, self._owner = indexes, owner
+        self._indexes, self._owner, self._node = indexes, owner, node
         # For each running job, the IDs of the mounts that contained its store when the job began.
         self._handles: dict[str, dict[StoreHandle, list[str]]] = {name: {} for name in paths}
         self._held_leases: set[str] = set()
@@ -122,6 +122,7 @@ class BackupStores:
                 owner,
                 self._held_leases,
                 self.keys.get(name),
+                self._node,
             )
         )
         handles[handle] = mounts
@@ -143,9 +144,7 @@ class BackupStores:
         :raises BlixardError: if the store is unknown, or cannot be read or written.
         """
         async with self.open_store(name) as handle:
-            return await handle.run(
-                lambda store: files.initialise(store.path, load_cipher(store.key_path))
-            )
+            return await handle.run(OpenStore.initialise)
 
     async def describe(self, name: str) -> VmBackupStore:
         """Return a store's status. Write access is tested by creating a lease in the store."""

@@ -15,6 +15,7 @@ class SecurityRule(Value, frozen=True):
 
     :param protocol: one of `PROTOCOLS`. ``icmp`` includes ICMPv6.
     :param ports: the destination port, or a range such as ``8000-8099``. Requires TCP or UDP.
+        A request may list several with commas, and the group then gets one rule for each.
     :param address: the other side's IPv4 or IPv6 address or subnet.
     :param label: ``KEY=VALUE``. The other side is a VM of the group's tenant with this label.
     """

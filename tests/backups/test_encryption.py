@@ -97,22 +97,32 @@ async def test_a_node_without_the_right_key_changes_nothing(
     create_key(tmp_path / "wrong")
     (tmp_path / "garbage").touch(0o600)
     (tmp_path / "garbage").write_text("AGE-SECRET-KEY-1NONSENSE\n")
+    (tmp_path / "empty").touch(0o600)
     shutil.copy(key, tmp_path / "public")
     (tmp_path / "public").chmod(0o644)
     for name, problem in {
         "": "name that key's file in backup.keys",
         "wrong": f"is encrypted with key {load_cipher(key).key_id}, but the given key is",
         "missing": "cannot be read (No such file or directory)",
-        "garbage": "must contain exactly one line",
+        "garbage": "has a wrong checksum",
+        "empty": "must contain exactly one line",
         "public": "chmod 600",
     }.items():
         use_key(node, tmp_path / name if name else None)
         for call in (back_up(node), list_backups(node), delete(node), verify_backups(node)):
-            assert problem in (await expect_error(call)).message
+            message = (await expect_error(call)).message
+            assert problem in message and "on node n1" in message
         assert problem in (await describe(node)).problem
     assert stored_data(node) == before
     use_key(node, key)
     assert await verify_backups(node) == {backup.id: ""}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+def test_a_key_file_is_read_as_editors_save_it(key: Path, encoding: str) -> None:
+    key_id = load_cipher(key).key_id
+    key.write_text(key.read_text(), encoding, newline="\r\n")
+    assert load_cipher(key).key_id == key_id
 
 
 async def test_a_replaced_marker_does_not_turn_encryption_off(node: InProcessNode) -> None:

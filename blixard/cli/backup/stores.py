@@ -42,7 +42,8 @@ async def stores(session: Session, node: StoreNode = "") -> None:
     Examples:
         blixard vm backup stores --node node2
     """
-    backup_stores = (await session.client.vm_backup_stores(node=node)).stores
+    reply = await session.client.vm_backup_stores(node=node)
+    backup_stores = reply.stores
     rows = [
         (
             store.name,
@@ -51,11 +52,12 @@ async def stores(session: Session, node: StoreNode = "") -> None:
             (store.key_id or "yes") if store.encrypted else "none",
             store.id and format_bytes(store.free_bytes),
             format_time(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
+            reply.node,
             _store_state(store),
         )
         for store in backup_stores
     ]
-    headers = ("NAME", "PATH", "ID", "KEY", "FREE", "SCRUBBED", "STATE")
+    headers = ("NAME", "PATH", "ID", "KEY", "FREE", "SCRUBBED", "NODE", "STATE")
     session.show_list(
         backup_stores, [store.name for store in backup_stores], lambda: table(headers, rows)
     )

@@ -19,6 +19,7 @@ from blixard.cli.base.help import HelpCommand, OptionGroups, summary
 from blixard.cli.base.runner import run_command
 from blixard.cli.base.session import Session
 from blixard.cli.base.settings import Output, Settings
+from blixard.cli.base.trimming import trim_arguments
 
 P = ParamSpec("P")
 
@@ -119,7 +120,7 @@ def build_command(path: str) -> HelpCommand:
 
 
 def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) -> None:
-    arguments, body = pairs.merge_labels(given), definition.body
+    arguments, body = trim_arguments(pairs.merge_labels(given)), definition.body
     if definition.validate is not None:
         definition.validate(arguments)
     if definition.watchable and (interval := watch.take_interval(arguments)):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Annotated, Any
 
@@ -14,7 +15,8 @@ from blixard.model.errors import invalid
 from blixard.model.security_group import SecurityGroup, SecurityGroupSpec, SecurityRule
 from blixard.model.syntax import parse
 
-_NOTATION = "protocol=tcp|udp|icmp|any,ports=PORT[-PORT],address=SUBNET,label=KEY=VALUE"
+_NOTATION = "protocol=tcp|udp|icmp|any,ports=PORT[-PORT][,...],address=SUBNET,label=KEY=VALUE"
+_FURTHER_PORTS = re.compile(r"(?:^|,)\s*ports\s*=[^,]*((?:,[0-9\s:-]+)+)(?=,|$)")
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the security group.")]
 Description = Annotated[
@@ -137,14 +139,17 @@ def _given(
 
 
 def _parse_rule(text: str, option: str) -> SecurityRule:
+    further = _FURTHER_PORTS.search(text)
     try:
-        fields = parse.pairs(text)
+        fields = parse.pairs(text[: further.start(1)] + text[further.end(1) :] if further else text)
     except parse.SpellingError as error:
         raise typer.BadParameter(f"{error}: use {_NOTATION}", param_hint=option) from error
     # Reject an empty value, which may come from an unset shell variable. Such a value would
     # silently match everything.
     if not (fields and all(fields.values())) or fields.keys() - set(SecurityRule.__struct_fields__):
         raise typer.BadParameter(f"{text!r}: use one or more of {_NOTATION}", param_hint=option)
+    if further:
+        fields["ports"] += further[1]
     return SecurityRule(**fields)
 
 

@@ -24,6 +24,7 @@ def make_backup_stores(
         owner=lambda: f"{cluster_id()}.{settings.node.name}",
         on_failure=on_failure,
         keys={name: Path(path) for name, path in settings.backup.keys.items()},
+        node=settings.node.name,
         old_keys=[Path(path) for path in settings.backup.old_keys],
     )
 

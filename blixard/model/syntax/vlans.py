@@ -17,6 +17,7 @@ def parse_vlans(text: str, field: str = "trunk") -> frozenset[int]:
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
+    text = ",".join(part.strip() for part in text.split(","))
     if text and not re.fullmatch(PATTERN, text):
         raise invalid(field, "expected VLAN IDs and ranges, such as 10,20-29")
     ids: set[int] = set()

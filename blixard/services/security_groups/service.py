@@ -92,12 +92,9 @@ async def _change(
 def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> SecurityGroupSpec:
     """Return the old definition with the requested fields, in its canonical form."""
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
-    spec = replace(old, **given)
-    return replace(
-        spec,
-        ingress=normalize_rules(spec.ingress, "spec.ingress"),
-        egress=normalize_rules(spec.egress, "spec.egress"),
-    )
+    for direction in given.keys() & {"ingress", "egress"}:
+        given[direction] = normalize_rules(given[direction], f"spec.{direction}")
+    return replace(old, **given)
 
 
 def _require(state: ClusterState, name: str) -> SecurityGroupRecord:

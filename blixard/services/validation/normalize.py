@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from blixard.model.base import Value
+from blixard.model.pool import PoolSpec
 from blixard.model.requests import policies as g
 from blixard.model.syntax import parse
 from blixard.model.syntax.text_files import MARK, unmarked
@@ -14,7 +15,7 @@ from blixard.model.vm import VmSpec
 
 
 def normalize_request(request: Value) -> Value:
-    """Return the request with canonical MAC addresses and without byte order marks in its texts.
+    """Return the request with canonical MAC addresses and pool paths, and no byte order marks.
 
     Return the same object if nothing needs to change.
     """
@@ -22,6 +23,9 @@ def normalize_request(request: Value) -> Value:
         marked = request.text.startswith(MARK)
         return replace(request, text=unmarked(request.text)) if marked else request
     spec = getattr(request, "spec", None)
+    if isinstance(spec, PoolSpec):
+        path = spec.path.strip().rstrip("/") or spec.path
+        return request if path == spec.path else replace(request, spec=replace(spec, path=path))
     if not isinstance(spec, VmSpec):
         return request
     changes: dict[str, Any] = {

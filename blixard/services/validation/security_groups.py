@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
 from blixard.model import requests as r
@@ -14,7 +14,9 @@ from blixard.model.syntax.rule import Rule
 
 FIELDS = ("description", "ingress", "egress")
 _DESCRIPTION_BYTES, _PORT_MAX = 1024, 65535
-_PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?")
+_PORTS = re.compile(r"([0-9]{1,5})(?:\s*[-:]\s*([0-9]{1,5}))?")
+_TOO_MANY_PORTS = f"too many rules: the maximum is {RULES_MAX}, and each listed port counts as one"
+_ALL_PORTS = ("-1", "0-65535", "0:65535")
 
 
 def _check_mask(value: tuple[str, ...], field: str) -> None:
@@ -40,32 +42,51 @@ def check_set_security_group(request: r.SetSecurityGroupRequest) -> None:
 def normalize_rules(rules: Iterable[SecurityRule], field: str) -> tuple[SecurityRule, ...]:
     """Return the rules in their canonical form, without duplicates.
 
+    A rule with a list of ports becomes one rule for each port or range.
+
     :raises BlixardError: INVALID_ARGUMENT.
     """
-    normal = (_normalize(rule, f"{field}[{index}]") for index, rule in enumerate(rules))
-    return tuple(dict.fromkeys(normal))
+    normal: dict[SecurityRule, None] = {}
+    for index, rule in enumerate(rules):
+        normal |= dict.fromkeys(_normalize(rule, f"{field}[{index}]"))
+        if len(normal) > RULES_MAX:
+            raise invalid(field, _TOO_MANY_PORTS)
+    return tuple(normal)
 
 
-def _normalize(rule: SecurityRule, field: str) -> SecurityRule:
-    protocol = rule.protocol.lower() or "any"
+def _normalize(rule: SecurityRule, field: str) -> Iterator[SecurityRule]:
+    # An empty field matches everything, so a field of only spaces must stay invalid.
+    protocol = (rule.protocol or "any").strip().lower()
+    protocol = "any" if protocol == "all" else protocol
     if protocol not in PROTOCOLS:
         message = f"{v.shown(rule.protocol)} is not one of {', '.join(PROTOCOLS)}"
         raise invalid(f"{field}.protocol", message)
-    if rule.ports and protocol not in {"tcp", "udp"}:
+    ports = _port_list(rule.ports, f"{field}.ports")
+    if ports and protocol not in {"tcp", "udp"}:
         raise invalid(f"{field}.ports", "ports require the protocol tcp or udp")
-    if rule.label:
-        key, equals, value = rule.label.partition("=")
-        if not equals:
-            raise invalid(f"{field}.label", f"{v.shown(rule.label)} is not KEY=VALUE")
-        v.string_map({key: value}, f"{field}.label", entries=1)
-        if rule.address:
-            raise invalid(f"{field}.label", "cannot be combined with an address: write two rules")
-    return SecurityRule(
-        protocol=protocol,
-        ports=rule.ports and _ports(rule.ports, f"{field}.ports"),
-        address=rule.address and _address(rule.address, f"{field}.address"),
-        label=rule.label,
-    )
+    label = rule.label and _label(rule.label, f"{field}.label")
+    if label and rule.address:
+        raise invalid(f"{field}.label", "cannot be combined with an address: write two rules")
+    address = rule.address and _address(rule.address, f"{field}.address")
+    for port_range in ports or [""]:
+        yield SecurityRule(protocol=protocol, ports=port_range, address=address, label=label)
+
+
+def _label(text: str, field: str) -> str:
+    key, equals, value = map(str.strip, text.partition("="))
+    if not equals:
+        raise invalid(field, f"{v.shown(text)} is not KEY=VALUE")
+    v.string_map({key: value}, field, entries=1)
+    return f"{key}={value}"
+
+
+def _port_list(text: str, field: str) -> list[str]:
+    """Return the ports and ranges in a list, or an empty list for all ports."""
+    if not text or text.strip() in _ALL_PORTS:
+        return []
+    if text.count(",") >= RULES_MAX:
+        raise invalid(field, _TOO_MANY_PORTS)
+    return [_ports(part.strip(), field) for part in text.split(",")]
 
 
 def _ports(text: str, field: str) -> str:
@@ -83,6 +104,6 @@ def _address(text: str, field: str) -> str:
     if "%" in text:
         raise invalid(field, message)
     try:
-        return str(ip_network(text))
+        return str(ip_network(text.strip()))
     except ValueError as error:
         raise invalid(field, message) from error

@@ -1,7 +1,8 @@
 // Form fields. A field's `name` is the dotted path of its request field, so that the API's error appears below it.
 import { createContext } from "preact";
-import { useContext, useId } from "preact/hooks";
+import { useContext, useId, useState } from "preact/hooks";
 import { classes, html } from "../lib/html.js";
+import { parseNumber, parseSize } from "../lib/parse.js";
 import { errorText } from "./feedback.js";
 import { Icon } from "./icons.js";
 
@@ -81,9 +82,18 @@ function labelled({ label, hideLabel, name, hint, error, onChange, ...attributes
 /** Most values are names and paths, which must not be corrected or completed. */
 const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: false };
 
-/** @param {FieldProps<string> & {mono?: boolean, suggestions?: string[]} & Attributes} props */
+/**
+ * One line of text. The value has no surrounding spaces, except in a password, but the text stays as it was typed.
+ * @param {FieldProps<string> & {mono?: boolean, suggestions?: string[]} & Attributes} props
+ */
 export function TextField({ mono, suggestions, ...props }) {
   const list = useId();
+  const [typed, setTyped] = useState("");
+  /** @param {InputEvent} event */
+  const onInput = ({ currentTarget: { value } }) => {
+    setTyped(value);
+    props.onChange(props.type === "password" ? value : value.trim());
+  };
   return labelled(
     props,
     (attributes) => html`
@@ -91,25 +101,53 @@ export function TextField({ mono, suggestions, ...props }) {
         type="text"
         class=${classes("input", mono && "mono")}
         list=${suggestions && list}
-        onInput=${(/** @type {InputEvent} */ event) => props.onChange(event.currentTarget.value)}
+        onInput=${onInput}
         ...${VERBATIM}
         ...${attributes}
+        value=${typed.trim() === props.value ? typed : props.value}
       />
       ${suggestions && html`<datalist id=${list}>${suggestions.map((value) => html`<option value=${value} />`)}</datalist>`}
     `,
   );
 }
 
-/** @param {FieldProps<number | null> & {unit?: string} & Attributes} props an empty field has the value null */
-export function NumberField({ unit, ...props }) {
-  /** @param {InputEvent} event */
-  const onInput = ({ currentTarget }) =>
-    props.onChange(currentTarget.value === "" ? null : currentTarget.valueAsNumber);
+/**
+ * The control for a number or a size. A `problem` keeps the browser from submitting the form. The control is not of
+ * the type "number", because browsers drop the characters that this type does not allow, so that 4,5G becomes 45.
+ * @param {{problem?: string, onText: (text: string) => void} & Attributes} props
+ */
+export function AmountInput({ problem = "", onText, ...attributes }) {
+  const validate = (/** @type {HTMLInputElement | null} */ input) => input?.setCustomValidity(problem);
+  const onInput = (/** @type {InputEvent} */ event) => onText(event.currentTarget.value);
+  return html`<input type="text" class="input" ref=${validate} onInput=${onInput} ...${VERBATIM} ...${attributes} />`;
+}
+
+/**
+ * An empty field has the value null. `step="any"` allows fractions. A field in GiB also accepts a size with a unit.
+ * @param {FieldProps<number | null> & {unit?: string, min?: number | string, step?: number | "any"} & Attributes} props
+ */
+export function NumberField({ unit, min = 0, step, ...props }) {
+  const [typed, setTyped] = useState(String(props.value ?? ""));
+  /** @param {string} text */
+  const parse = (text) => {
+    if (unit !== "GiB") return parseNumber(text, { min: Number(min), fractions: step === "any" });
+    const size = parseSize(text, 1024);
+    return size.value ? { value: size.value / 1024, error: undefined } : size;
+  };
+  /** @param {string} text */
+  const onText = (text) => {
+    setTyped(text);
+    const { value } = parse(text);
+    if (value !== undefined) props.onChange(value);
+  };
+  const { value, error } = parse(typed);
+  // Forms store an empty field as 0, or 0 as an empty field. Any other difference means that the form set a new value.
+  const text = error || (value || 0) === (props.value || 0) ? typed : String(props.value ?? "");
   return labelled(
-    props,
+    { ...props, error: error || props.error },
     (attributes) => html`
       <div class="with-unit">
-        <input type="number" class="input" onInput=${onInput} ...${attributes} value=${props.value ?? ""} />
+        <${AmountInput} inputmode=${step === "any" ? "text" : "numeric"} ...${attributes} value=${text} problem=${error} onText=${onText} />
         ${unit && html`<span class="muted nowrap">${unit}</span>`}
       </div>
     `,

@@ -8,6 +8,7 @@ export { CopyBlock, CopyButton, Diff } from "./code.js";
 export { Dialog, openDialog } from "./dialog.js";
 export { Empty, ErrorState, errorText, Loaded, Loading, Notice } from "./feedback.js";
 export {
+  AmountInput,
   Checkbox,
   Field,
   FieldErrors,

@@ -17,6 +17,7 @@ const LINE_WIDTH = 48;
 
 /**
  * Options by name. True is a flag without a value, a list repeats the option, and false or undefined omits it.
+ * A name may be that of an API field, whose underscores become hyphens.
  * @typedef {Record<string, string | number | boolean | string[] | undefined>} Flags
  */
 
@@ -34,7 +35,8 @@ export function quote(word) {
 
 /** @param {Flags} flags */
 function formatFlags(flags) {
-  return Object.entries(flags).flatMap(([name, value]) => {
+  return Object.entries(flags).flatMap(([key, value]) => {
+    const name = key.replaceAll("_", "-");
     if (value === undefined || value === false) return [];
     if (value === true) return [`--${name}`];
     const values = Array.isArray(value) ? value : [String(value)];

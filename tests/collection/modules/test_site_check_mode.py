@@ -17,7 +17,7 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 Tasks = list[tuple[str, dict[str, Any]]]
 SHOP = {"tenant": "shop"}
 VM = {"image": "base:1", "memory": 64, **SHOP}
-POLICY = 'forbid (principal, action == Action::"ResetVm", resource);'
+POLICY = 'forbid (principal, action == Action::"VmService/ResetVm", resource);'
 TEARDOWN: Tasks = [
     (module, {**options, "state": "absent"})
     for module, options in (

@@ -13,6 +13,7 @@ import {
 } from "../../components/index.js";
 import { bytes, capitalize, count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { parseInlinePairs } from "../../lib/parse.js";
 import { TenantField } from "../access/tenant-field.js";
 import { describeRetention, describeTimes, labelList, RETENTION_RULES } from "./schedule-text.js";
 import { useStores } from "./stores.js";
@@ -58,10 +59,9 @@ function splitList(text) {
 
 /** @param {Form} form */
 function specOf(form) {
-  const pairs = splitList(form.labels).map((pair) => pair.split(/=(.*)/));
   const selection = {
     all: { all_vms: true },
-    labels: { labels: Object.fromEntries(pairs.map(([key, value = ""]) => [key, value])) },
+    labels: { labels: parseInlinePairs(form.labels) },
     vms: { vms: splitList(form.vms) },
   }[form.selection];
   const times =
@@ -100,6 +100,7 @@ export function ScheduleDialog({ schedule, onClose }) {
   const retentionField = (rule) =>
     html`<${NumberField} label=${`Keep ${rule}`} min=${0} ...${bind(rule, `keep.${rule}`)} />`;
 
+  const labelError = form.selection === "labels" && !parseInlinePairs(form.labels) && "Write each label as KEY=VALUE.";
   const fields = specOf(form);
   const spec = { name: form.name, ...fields };
   // The mask leaves out `paused`, so that an edit does not resume a paused schedule.
@@ -107,7 +108,7 @@ export function ScheduleDialog({ schedule, onClose }) {
   const naming = schedule
     ? { kind: "schedule.edit", title: `Edit the schedule ${form.name}`, confirm: "Save" }
     : { kind: "schedule.create", title: "Create a backup schedule", confirm: "Create", context: { is_new: true } };
-  return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${form.name ? request : null} dryRun
+  return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${form.name && !labelError ? request : null} dryRun
     plan=${schedulePlan} success=${`Saved the schedule ${form.name}`} onClose=${onClose}>
     ${
       !schedule &&
@@ -117,7 +118,7 @@ export function ScheduleDialog({ schedule, onClose }) {
       </div>`
     }
     <${Segmented} label="Back up" options=${SELECTIONS} ...${bind("selection")} />
-    ${form.selection === "labels" && html`<${TextField} label="Labels" placeholder="env=prod" required ...${bind("labels")} />`}
+    ${form.selection === "labels" && html`<${TextField} label="Labels" placeholder="env=prod" required error=${labelError} ...${bind("labels")} />`}
     ${form.selection === "vms" && html`<${TextField} label="VMs" placeholder="db1, web1" required ...${bind("vms")} />`}
     ${stores.length > 1 && html`<${SelectField} label="Store" options=${[{ value: "", label: "Choose a store" }, ...stores]} ...${bind("store")} />`}
     <${Segmented} label="Run" options=${TIMINGS} ...${bind("timing")} />

@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { ChangeDialog, Checkbox, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { parseInlinePairs, parseSize } from "../../lib/parse.js";
 
 /** @typedef {Schema<"PoolSpec">} Spec */
 
@@ -16,9 +17,9 @@ const words = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 /** Returns the sizes in MiB, or null if an entry is malformed. @param {string} text */
 function parseQuotas(text) {
-  const entries = words(text).map((entry) => /^([^=]+)=(\d+(?:\.\d+)?)$/.exec(entry));
-  if (entries.includes(null)) return null;
-  return Object.fromEntries(entries.map((entry) => [entry?.[1], Math.ceil(Number(entry?.[2]) * 1024)]));
+  const pairs = parseInlinePairs(text);
+  const sizes = Object.entries(pairs ?? {}).map(([tenant, size]) => [tenant, parseSize(size, 1024).value]);
+  return pairs && sizes.every(([, mib]) => typeof mib === "number") ? Object.fromEntries(sizes) : null;
 }
 
 /**
@@ -61,7 +62,7 @@ export function PoolDialog({ old, onClose }) {
       <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
     </div>
     <${TextField} label="Quotas in GiB" name="spec.quotas_mib" value=${quotas} onChange=${setQuotas} placeholder="acme=500, *=100"
-      error=${!quotas_mib && "Write each quota as TENANT=GIB."} hint="* applies to tenants without their own quota." />
+      error=${!quotas_mib && "Write each quota as TENANT=SIZE, such as acme=500 or acme=1.5TiB."} hint="* applies to tenants without their own quota." />
   <//>`;
 }
 

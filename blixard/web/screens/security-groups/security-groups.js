@@ -16,7 +16,8 @@ function describe(rules, preposition, withoutRules) {
   const texts = rules.map(({ protocol, ports, address, label }) =>
     [protocol, ports, (address || label) && `${preposition} ${address || label}`].filter(Boolean).join(" "),
   );
-  return texts.join(", ") || html`<span class="muted">${withoutRules}</span>`;
+  if (texts.length === 0) return html`<span class="muted">${withoutRules}</span>`;
+  return texts.map((text) => html`<div>${text}</div>`);
 }
 
 /** @type {Column<Group>[]} */

@@ -2,12 +2,22 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
-import { Button, Checkbox, Field, IconButton, SelectField, TextArea, TextField } from "../../components/index.js";
+import {
+  AmountInput,
+  Button,
+  Checkbox,
+  Field,
+  IconButton,
+  SelectField,
+  TextArea,
+  TextField,
+} from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { parseSize } from "../../lib/parse.js";
 import { formatForwards, parseForwards } from "./form-request.js";
 
 /**
- * A size in MiB, entered as a number and a unit. An empty field has the value undefined.
+ * A size in MiB, entered as a number with a typed or a selected unit. An empty field has the value undefined.
  * @param {{label: string, name: string, hint?: string, placeholder?: string, value?: number, onChange: (mib?: number) => void}} props
  */
 export function SizeField({ label, name, hint, placeholder, value, onChange }) {
@@ -17,31 +27,30 @@ export function SizeField({ label, name, hint, placeholder, value, onChange }) {
   const change = (nextText, nextFactor) => {
     setText(nextText);
     setFactor(nextFactor);
-    onChange(nextText === "" ? undefined : Math.round(Number(nextText) * nextFactor));
+    onChange(parseSize(nextText, nextFactor).value ?? undefined);
   };
+  const { error } = parseSize(text, factor);
   /** @param {object} control */
   const inputs = (control) => html`
     <div class="vm-size">
-      <input
-        type="number"
-        class="input"
-        min="0"
-        step="any"
+      <${AmountInput}
         placeholder=${placeholder}
         value=${text}
-        onInput=${(/** @type {{currentTarget: HTMLInputElement}} */ event) => change(event.currentTarget.value, factor)}
+        problem=${error}
+        onText=${(/** @type {string} */ next) => change(next, factor)}
         ...${control}
       />
       <${SelectField}
         label="Unit of ${label}"
         hideLabel
+        disabled=${/[a-z]/i.test(text)}
         options=${[{ value: "1", label: "MiB" }, { value: "1024", label: "GiB" }]}
         value=${String(factor)}
         onChange=${(/** @type {string} */ unit) => change(text, Number(unit))}
       />
     </div>
   `;
-  return html`<${Field} label=${label} name=${name} hint=${hint}>${inputs}<//>`;
+  return html`<${Field} label=${label} name=${name} hint=${hint} error=${error}>${inputs}<//>`;
 }
 
 /**

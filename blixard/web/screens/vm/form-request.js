@@ -53,15 +53,6 @@ export function parseList(text) {
   return text.split(/[\s,]+/).filter(Boolean);
 }
 
-/**
- * Parses one KEY=VALUE pair per line. A value may contain any character.
- * @param {string} text
- */
-export function parsePairs(text) {
-  const lines = text.split("\n").filter((line) => line.trim());
-  return Object.fromEntries(lines.map((line) => [line.split("=")[0].trim(), line.split("=").slice(1).join("=")]));
-}
-
 /** @param {Record<string, string>} [pairs] */
 export function formatPairs(pairs = {}) {
   return Object.entries(pairs)

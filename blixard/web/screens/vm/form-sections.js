@@ -3,11 +3,12 @@
 import { useCall } from "../../api/hooks.js";
 import { Card, Checkbox, NumberField, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { parsePairs } from "../../lib/parse.js";
 import { useNodes } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
 import { CHOICES } from "./choices.js";
 import { NicRows, ParsedField, SizeField, VolumeRows } from "./form-fields.js";
-import { formatPairs, parseList, parsePairs } from "./form-request.js";
+import { formatPairs, parseList } from "./form-request.js";
 
 /** @import { Draft } from "./form-request.js" */
 
@@ -65,6 +66,7 @@ export function GeneralSection(props) {
           hint="One KEY=VALUE per line."
           initial=${formatPairs(draft.labels)}
           parse=${parsePairs}
+          invalid="Write one KEY=VALUE per line, and each key only once."
           onChange=${(/** @type {Record<string, string>} */ labels) => set({ labels })}
         />
       </div>

@@ -591,7 +591,7 @@ _SECURITY_RULES = {
     "type": "list",
     "elements": "dict",
     "options": {
-        "protocol": {"type": "str", "choices": ["any", "tcp", "udp", "icmp"], "default": "any"},
+        "protocol": {"type": "str", "choices": ["any", "tcp", "udp", "icmp", "all"], "default": "any"},
         "ports": {"type": "str"},
         "address": {"type": "str"},
         "label": {"type": "str"},

@@ -23,6 +23,17 @@ MAC_PATTERN = (
     r"|[0-9A-Fa-f]{4}(?:\.[0-9A-Fa-f]{4}){2}|[0-9A-Fa-f]{12}"
 )
 """Matches a MAC address with colons, with hyphens (Windows), with dots (switches), or bare."""
+NAME_OPTIONS = frozenset(
+    (
+        *("name", "names", "new_name", "hostname", "vm", "vms", "clone_of"),
+        *("snapshot", "from_snapshot", "tenant", "tenants", "new_tenant"),
+        *("node", "nodes", "from_node", "image", "version", "cdrom", "drivers"),
+        *("pool", "store", "new_volume", "network", "networks", "bridge", "subnet"),
+        *("security_group", "security_groups"),
+        *("apart", "together", "prefer_apart", "prefer_together"),
+    )
+)
+"""The options of commands and modules whose values cannot contain spaces or commas."""
 
 _NUMBER = r"(?:[0-9]{1,15}(?:\.[0-9]{1,30})?|\.[0-9]{1,30})"
 _SIZE = re.compile(rf"({_NUMBER})\s*([A-Za-z]*)")
@@ -186,6 +197,21 @@ def bracketed(place: str) -> str:
     if with_port:
         return f"[{host}]:{port}"
     return f"[{place}]" if without_port else place
+
+
+def trimmed(text: str) -> str:
+    """Remove surrounding spaces. Blank text stays invalid, because '' often means "all"."""
+    return text.strip() or text
+
+
+def name_list(text: str) -> list[str]:
+    """Parse ``a, b``.
+
+    Text with a blank item is returned whole, so that it stays invalid. So is a KEY=VALUE selector,
+    whose value may contain commas.
+    """
+    names = [name.strip() for name in text.split(",")]
+    return names if all(names) and "=" not in text else [text]
 
 
 def pairs(text: str) -> dict[str, str]:

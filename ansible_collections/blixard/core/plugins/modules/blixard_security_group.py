@@ -39,12 +39,14 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6.
+        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp]
+        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
-        description: The destination port, or a range such as V(8000-8099). Requires TCP or UDP. By default, all ports.
+        description: >-
+          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
+          all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
@@ -60,12 +62,14 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6.
+        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp]
+        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
-        description: The destination port, or a range such as V(8000-8099). Requires TCP or UDP. By default, all ports.
+        description: >-
+          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
+          all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.

@@ -14,10 +14,13 @@ from collections.abc import Mapping
 from datetime import datetime
 
 import yaml
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import string_map
 
 CLOUD_CONFIG = "#cloud-config\n"
 _SIZES = ("memory", "max_memory", "disk", "size", "host_memory")
 _AS_YAML = ("user_data", "network_config")
+_NUMBER_LISTS = ("ports", "trunk")
 
 
 def coerce_strings(spec, args, within=""):
@@ -61,6 +64,10 @@ def _coerce_string(name, value, field, secret):
     """Return the value to use for a non-string given to a string option, and a warning or ''."""
     if name in _AS_YAML and isinstance(value, Mapping):
         return _yaml(name, untagged(value)), ""
+    if name in _NUMBER_LISTS and isinstance(value, (list, tuple)):
+        return ",".join(map(str, value)), ""
+    if name == "label" and isinstance(value, Mapping):
+        return _label(value, field), ""
     if name == "content" and isinstance(value, (Mapping, list)):
         return json.dumps(untagged(value), default=str), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
@@ -85,6 +92,12 @@ def _coerce_string(name, value, field, secret):
     return value, "{0}: the value was given as {1}{2}. Quote the value if this is not intended".format(
         field, what, understood
     )
+
+
+def _label(mapping, field):
+    if len(mapping) != 1:
+        raise ApiError("invalid_argument", "must be exactly one label: write one rule for each label", field=field)
+    return "=".join(*string_map(field, mapping).items())
 
 
 def _yaml(name, value):
