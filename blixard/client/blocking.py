@@ -239,6 +239,7 @@ class Client:
     vm_events = _blocking(AsyncClient.vm_events)
     verify_audit = _blocking(AsyncClient.verify_audit)
 
+    problems = _blocking(AsyncClient.problems)
     status = _blocking(AsyncClient.status)
     watch = _blocking_stream(AsyncClient.watch)
     health = _blocking(AsyncClient.health)

@@ -152,6 +152,7 @@ _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
+_PROBLEM = _Service("ProblemService", ServiceGroup.MONITORING)
 _POOL = _Service("PoolService")
 _NETWORK = _Service("NetworkService")
 _GROUP = _Service("SecurityGroupService", resource=ResourceKind.SECURITY_GROUP)
@@ -370,6 +371,9 @@ METHODS: tuple[Method, ...] = (
          needs_quorum=False, resource=ResourceKind.CLUSTER),
     _row(_USAGE, r.ListLocalUsageRequest, r.ListLocalUsageReply, "cluster.migrate",
          needs_quorum=False, resource=ResourceKind.CLUSTER),
+    _row(_PROBLEM, r.ListProblemsRequest, r.ListProblemsReply, needs_quorum=False),
+    _row(_PROBLEM, r.GetNodeObservationsRequest, r.NodeObservations, "cluster.migrate",
+         needs_quorum=False),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

@@ -29,6 +29,8 @@ from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
 from blixard.services.pools import rpcs as pools
+from blixard.services.problems import rpcs as problems
+from blixard.services.problems.service import ProblemService
 from blixard.services.replication import rpcs as replication
 from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
@@ -68,6 +70,7 @@ _SUBJECTS = (
     migration,
     network,
     pools,
+    problems,
     replication,
     security_groups,
     usage,
@@ -80,7 +83,7 @@ REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fie
 
 
 def build_handlers(
-    readiness: Callable[[], str], import_tracker: ImportTracker
+    readiness: Callable[[], str], import_tracker: ImportTracker, problem_service: ProblemService
 ) -> Mapping[str, Handler[Any]]:
     """Create one node's services, and return the handlers, indexed by method key."""
     services = {
@@ -90,6 +93,7 @@ def build_handlers(
         RestoreService: RestoreService(import_tracker),
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
+        ProblemService: problem_service,
         WatchService: WatchService(),
         UsageService: UsageService(),
     }

@@ -33,6 +33,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
 from blixard.security.policy import Permission, has_permission
+from blixard.services.problems.service import ProblemService
 from blixard.services.registry import build_handlers
 from blixard.state.results import FUTURE_SLACK_MS
 from tests.services.conftest import CONTENT
@@ -395,7 +396,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
 
 
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
-    assert set(build_handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
+    assert set(build_handlers(str, None, ProblemService(str))) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
     # JoinCluster needs an enrolment token: see tests/daemon/joining/test_join.py.
     # CreateSignInLink needs the caller's token: see tests/daemon/access/test_sign_in.py.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -17,6 +18,7 @@ from blixard.cli.views.records import format_time
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
+from blixard.model.requests import ListProblemsReply
 from blixard.model.syntax.sizes import format_bytes
 from blixard.security import enrolment
 
@@ -41,8 +43,12 @@ async def status(session: Session) -> None:
         blixard cluster status
     """
     reply = await session.client.members()
+    found = ListProblemsReply()
+    if not session.settings.quiet:
+        with suppress(BlixardError):  # the daemon is too old, or a policy forbids the call
+            found = await session.client.problems()
     names = "".join(f"{member.name}\n" for member in reply.members)
-    session.show(reply, lambda: names if session.settings.quiet else members_details(reply))
+    session.show(reply, lambda: names if session.settings.quiet else members_details(reply, found))
 
 
 @command("cluster promote")

@@ -13,10 +13,9 @@ from blixard.cli.doctor.guard import check_guard
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
 from blixard.cli.doctor.native_tls import check_native_tls
 from blixard.cli.doctor.networks import check_networks
+from blixard.cli.doctor.problems import check_problems
 from blixard.cli.doctor.relays import check_paths, check_relays
 from blixard.cli.doctor.scratch_space import check_scratch_space
-from blixard.cli.doctor.split_brains import check_split_brains
-from blixard.cli.doctor.vm_damage import check_vm_damage
 from blixard.cli.doctor.web_ui import check_web_ui
 
 PYTHON_MIN = (3, 11)
@@ -50,13 +49,12 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_scratch_space,
         check_native_tls,
         check_backup_stores,
-        check_vm_damage,
         check_certificate,
         check_time_sync,
         check_clock_skew,
         check_relays,
         check_paths,
-        check_split_brains,
+        check_problems,
         check_hook,
         check_guard,
         check_autostart,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.cli.doctor.facts import Facts, Finding, Level
-from blixard.cli.views.clocks import clock_problems, format_skew
+from blixard.cli.views.clocks import format_skew
+from blixard.model.problem import ProblemKind
 
 
 def check_time_sync(facts: Facts) -> Iterator[Finding]:
@@ -22,13 +23,9 @@ def check_time_sync(facts: Facts) -> Iterator[Finding]:
 
 
 def check_clock_skew(facts: Facts) -> Iterator[Finding]:
-    """Check the clock skew between members. Yield nothing for a single-node cluster."""
+    """Show the clock skew between members, unless `check_problems` reports a wrong clock."""
     members = facts.daemon.members
-    if len(members) < 2:
-        return
-    problems = list(clock_problems(members))
-    for message, remedy in problems:
-        yield Finding(check="clocks", level=Level.WARN, message=message, remedy=remedy)
-    if not problems:
+    is_skewed = any(problem.kind == ProblemKind.CLOCK_SKEW for problem in facts.daemon.problems)
+    if len(members) > 1 and not is_skewed:
         skews = (f"{member.name} {format_skew(member.clock) or 'unknown'}" for member in members)
         yield Finding(check="clocks", level=Level.OK, message=", ".join(skews))

@@ -21,13 +21,15 @@ from blixard.cli.doctor.checks import has_failure, run_checks
 from blixard.cli.doctor.facts import Daemon, Facts, Finding, Requirements
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests import ListProblemsReply
 
 if TYPE_CHECKING:
     from blixard.client.aio import AsyncClient
     from blixard.config.settings import Settings
 
 DEFAULT_CONFIG = "/etc/blixard/blixard.toml"
-TIMEOUT_SECONDS = 5.0
+TIMEOUT_SECONDS = 8.0
+"""Longer than a node needs to list the problems when its leader and other voters hang."""
 
 
 @command("doctor")
@@ -167,24 +169,38 @@ async def _query_daemon(session: Session, settings: Settings) -> Daemon:
         replace(session.settings, endpoint=endpoint), attempts=1, timeout=TIMEOUT_SECONDS
     )
     try:
-        health = await client.health()
-        members = await _list_members(client)
-        daemon = Daemon(endpoint=endpoint, version="?", members=members)
-        with suppress(BlixardError):
-            daemon = replace(daemon, transport=await client.transport_status())
-        if not health.healthy:
-            return replace(daemon, message=health.message)
-        status = await client.status()
-        accelerator = next(
-            (n.accelerator for n in status.nodes if n.name == settings.node.name), ""
-        )
-        daemon = replace(daemon, version=status.version, healthy=True)
-        daemon = replace(daemon, split_brains=status.split_brains, accelerator=accelerator)
-        with suppress(BlixardError):  # if listing the VMs fails, still check the host
-            daemon = replace(daemon, vms=await client.list_vms())
-        return await _with_stores(client, daemon) if settings.backup.stores else daemon
+        return await _query_running_daemon(client, endpoint, settings)
     except BlixardError as error:
         denied = error.code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
         return Daemon(endpoint=endpoint, message=error.message, denied=denied)
     finally:
         await client.close()
+
+
+async def _query_running_daemon(client: AsyncClient, endpoint: str, settings: Settings) -> Daemon:
+    """Ask first for what needs no quorum, which is kept if a later call fails.
+
+    :raises BlixardError: if the daemon does not answer the health check.
+    """
+    health = await client.health()
+    daemon = Daemon(endpoint=endpoint, version="?")
+    found = ListProblemsReply()
+    with suppress(BlixardError):
+        daemon = replace(daemon, transport=await client.transport_status())
+    with suppress(BlixardError):
+        found = await client.problems()
+    daemon = replace(daemon, problems=found.problems, members=await _list_members(client))
+    if not health.healthy:
+        return replace(daemon, message=health.message)
+    try:
+        status = await client.status()
+    except BlixardError as error:
+        message = "the node has no leader" if found.lacks_quorum else error.message
+        return replace(daemon, message=message, denied=error.code is Code.PERMISSION_DENIED)
+    accelerator = next((n.accelerator for n in status.nodes if n.name == settings.node.name), "")
+    daemon = replace(daemon, version=status.version, healthy=True, accelerator=accelerator)
+    with suppress(BlixardError):  # if these calls fail, still check the host
+        if found.lacks_quorum:  # an election has ended meanwhile
+            daemon = replace(daemon, problems=(await client.problems()).problems)
+        daemon = replace(daemon, vms=await client.list_vms())
+    return await _with_stores(client, daemon) if settings.backup.stores else daemon

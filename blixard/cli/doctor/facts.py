@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from blixard.guard.messages import Status
 from blixard.model.cluster import Member
+from blixard.model.problem import Problem
 from blixard.model.requests import TransportStatusReply
 from blixard.model.vm import Vm
 from blixard.model.vm_backup import VmBackupStore
@@ -95,7 +96,7 @@ class Daemon:
     members: tuple[Member, ...] = ()
     stores: tuple[VmBackupStore, ...] = ()
     stores_problem: str = ""  # why the stores could not be listed
-    split_brains: int = 0
+    problems: tuple[Problem, ...] = ()
     vms: tuple[Vm, ...] = ()
     accelerator: str = ""  # used by this host's node; '' if unknown
     transport: TransportStatusReply = field(default_factory=TransportStatusReply)

@@ -5,24 +5,30 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.views.clocks import clock_problems, format_skew
+from blixard.cli.views.clocks import format_skew
+from blixard.cli.views.problems import format_problem
 from blixard.cli.views.records import format_time
 from blixard.model.cluster import Enrolment, Member, MemberState
+from blixard.model.problem import ProblemKind
 from blixard.model.replicated.members import MemberRole
-from blixard.model.requests import ListMembersReply
+from blixard.model.requests import ListMembersReply, ListProblemsReply
+
+_MEMBER_PROBLEMS = {
+    ProblemKind.QUORUM_AT_RISK,
+    ProblemKind.QUORUM_DEPENDS_ON_RELAY,
+    ProblemKind.RELAY_UNREACHABLE,
+    ProblemKind.CLOCK_SKEW,
+}
 
 
-def members_details(reply: ListMembersReply) -> str:
+def members_details(reply: ListMembersReply, found: ListProblemsReply) -> str:
     """Format the leader, the cluster's fault tolerance, and a table of the members."""
     voters = [member for member in reply.members if member.votes]
     needed = len(voters) // 2 + 1
     head = pairs(
         (
             ("leader", reply.leader or _explain_no_leader(reply.members, voters, needed)),
-            (
-                "voters",
-                f"{len(voters)}; {_format_fault_tolerance(voters, needed)}" if reply.leader else "",
-            ),
+            ("voters", f"{len(voters)}{_format_fault_tolerance(found)}" if reply.leader else ""),
             ("feature level", str(reply.level)),
         )
     )
@@ -43,7 +49,9 @@ def members_details(reply: ListMembersReply) -> str:
             for member in reply.members
         ),
     )
-    notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_problems(reply.members))
+    notes = "".join(
+        format_problem(problem) for problem in found.problems if problem.kind in _MEMBER_PROBLEMS
+    )
     notes += "".join(
         f"{member.name} has no direct TCP path to {', '.join(member.no_tcp_path_to)}, so it cannot "
         "migrate or replicate VMs there\n"
@@ -73,14 +81,12 @@ def _explain_no_leader(members: Sequence[Member], voters: Sequence[Member], need
     return f"none: no quorum until {needed} of {len(voters)} voters can reach each other"
 
 
-def _format_fault_tolerance(voters: Sequence[Member], needed: int) -> str:
-    answering = sum(member.state is not MemberState.UNREACHABLE for member in voters)
-    spare = answering - needed
-    return (
-        f"quorum survives the loss of {spare} more"
-        if spare > 0
-        else "one more failure loses quorum"
-    )
+def _format_fault_tolerance(found: ListProblemsReply) -> str:
+    if found.fault_tolerance is None:
+        return ""
+    if spare := found.fault_tolerance.spare_hosts:
+        return f"; quorum survives the loss of {spare} more"
+    return "; one more failure loses quorum"
 
 
 def _format_role(member: Member) -> str:

@@ -10,9 +10,9 @@ from blixard.cli.views import ha as ha_views
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
-from blixard.model.cluster import Member, MemberState, Node, Token
+from blixard.model.cluster import Member, MemberState, Token
 from blixard.model.image import Image, ImageStreaming
-from blixard.model.placement import GROUPS, NodeState, PlacementSpec
+from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.requests import (
     BrowserSession,
     GetClusterStatusReply,
@@ -274,12 +274,15 @@ def token_state(token: Token, now_ms: int) -> str:
 
 
 def cluster_details(
-    status: GetClusterStatusReply, health: HealthCheckReply, members: Sequence[Member]
+    status: GetClusterStatusReply,
+    health: HealthCheckReply,
+    members: Sequence[Member],
+    problems: str,
 ) -> str:
     """Format the cluster's status and its nodes. If the status is unavailable, give the reason."""
     ready = ("ready", "yes" if health.healthy else f"no: {health.message}")
     if not status.cluster_id:
-        return pairs([ready])
+        return pairs([ready, ("problems", problems)])
     single = len(status.nodes) == 1 and len(members) <= 1
     rows = [
         ("cluster", status.cluster_id),
@@ -289,36 +292,13 @@ def cluster_details(
         ready,
         ("vms", f"{status.vms} ({status.vms_running} running)"),
         ("images", str(status.images)),
-        ("old disks", _old_disks(status)),
-        ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
-        ("damaged backups", _damaged_backups(status)),
-        ("not accepting VMs", ", ".join(_unschedulable_nodes(status.nodes))),
     ]
     for node in status.nodes:
         name = "hypervisor" if single else f"hypervisor of {node.name}"
         accelerator = f" ({node.accelerator})" if node.accelerator else ""
         rows.append((name, f"{node.hypervisor}{accelerator}"))
-    rows.append(("ca sha256", status.ca_sha256))
+    rows += [("ca sha256", status.ca_sha256), ("problems", problems)]
     return pairs(rows)
-
-
-def _damaged_backups(status: GetClusterStatusReply) -> str:
-    return f"{status.damaged_backups}: blixard vm backup list" if status.damaged_backups else ""
-
-
-def _old_disks(status: GetClusterStatusReply) -> str:
-    if not status.old_disks:
-        return ""
-    size = f" ({format_bytes(status.old_disk_bytes)})" if status.old_disk_bytes else ""
-    return f"{status.old_disks}{size}: blixard vm old-disk list"
-
-
-def _unschedulable_nodes(nodes: Iterable[Node]) -> Iterator[str]:
-    """Yield the nodes that accept no VMs, with the reason."""
-    for node in nodes:
-        if node.state is not NodeState.ACTIVE:
-            why = f": {node.reason}" if node.reason else ""
-            yield f"{node.name} ({node.state.value}{why})"
 
 
 def format_member(value: Member) -> str:

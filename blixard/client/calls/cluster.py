@@ -27,6 +27,10 @@ class ClusterCalls(Calls):
         """Return whether the daemon is healthy and, if it is not, the reason."""
         return await self._unary(r.HealthCheckRequest(), r.HealthCheckReply)
 
+    async def problems(self) -> r.ListProblemsReply:
+        """List the cluster's problems with their remedies. Works without quorum."""
+        return await self._unary(r.ListProblemsRequest(), r.ListProblemsReply)
+
     async def nodes(self) -> r.ListNodesReply:
         """List the cluster's nodes."""
         return await self._unary(r.ListNodesRequest(), r.ListNodesReply)

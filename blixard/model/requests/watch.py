@@ -65,7 +65,7 @@ class HaSummary(Value, frozen=True):
 class VmSummary(Value, frozen=True):
     """The short form of a VM. The fields mean the same as in `Vm`, `VmSpec` and `VmStatus`.
 
-    `operation` is the ID of the VM's running migration.
+    `operation` is the ID of the VM's running migration. `on_shared_pool` refers to the root disk.
     """
 
     uuid: str = ""
@@ -90,6 +90,7 @@ class VmSummary(Value, frozen=True):
     operation: str = ""
     replication: ReplicationSummary | None = None
     ha: HaSummary | None = None
+    on_shared_pool: bool = False
 
 
 class RemovedResources(Value, frozen=True):

@@ -92,6 +92,7 @@ class ClusterPorts:
     cluster_switch: ClusterSwitch
     check_reachable: ReachabilityCheck
     hardware_id: str = ""
+    uses_etcd: bool = False
     ui_urls: Callable[[], UiUrls] = UiUrls
 
 

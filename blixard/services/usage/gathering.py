@@ -1,4 +1,4 @@
-"""Queries several nodes for their resource usage, and caches the replies for all callers."""
+"""Queries several nodes for data such as their usage, and caches the replies for all callers."""
 
 from __future__ import annotations
 
@@ -44,34 +44,39 @@ class Gatherer:
     ) -> tuple[list[ReplyT], tuple[str, ...]]:
         """Send each node its request. Return the replies, and the nodes that did not reply."""
         node_ctx, nodes = ctx.node_ctx, sorted(requests)
+        replies: dict[str, ReplyT | None] = await self.ask_peers(node_ctx, requests)
+        if node_ctx.node in requests:
+            replies[node_ctx.node] = await _or_none(answer_locally(ctx, requests[node_ctx.node]))
+        return (
+            [reply for node in nodes if (reply := replies.get(node)) is not None],
+            tuple(node for node in nodes if replies.get(node) is None),
+        )
+
+    async def ask_peers(
+        self, node_ctx: NodeContext, requests: Mapping[str, Value]
+    ) -> dict[str, Any]:
+        """Send each reachable other node its request. A node that did not reply maps to None."""
         interval_ms = newest_sample_ms(node_ctx.now_ms() - _SAMPLING_MS)
         if interval_ms != self._interval_ms or len(self._answers) > CACHED_ANSWERS_MAX:
             self._interval_ms, self._answers = interval_ms, {}
         state = node_ctx.state
         calls = {
             node: self._shared_call(node_ctx, node, requests[node])
-            for node in nodes
+            for node in requests
             if node != node_ctx.node and not unreachable_since(state, node)
         }
-        replies: dict[str, ReplyT | None] = {}
-        if node_ctx.node in requests:
-            replies[node_ctx.node] = await _or_none(answer_locally(ctx, requests[node_ctx.node]))
         if pending := [call for call in calls.values() if not call.done()]:
             # Unlike `asyncio.gather`, `asyncio.wait` does not cancel the shared calls if this
             # caller is cancelled.
             await asyncio.wait(pending)
-        replies |= {node: call.result() for node, call in calls.items()}
-        return (
-            [reply for node in nodes if (reply := replies.get(node)) is not None],
-            tuple(node for node in nodes if replies.get(node) is None),
-        )
+        return {node: call.result() for node, call in calls.items()}
 
     def _shared_call(self, node_ctx: NodeContext, node: str, request: Value) -> asyncio.Task[Any]:
         if (call := self._answers.get((node, request))) is None:
             # `on_failure` can ignore an exception in the task, because `Gatherer.gather` raises
             # that exception to each caller.
             work = _call_peer(node_ctx, node, request)
-            call = spawn(work, name=f"usage of {node}", on_failure=lambda error: None)
+            call = spawn(work, name=f"query of {node}", on_failure=lambda error: None)
             self._answers[node, request] = call
         return call
 

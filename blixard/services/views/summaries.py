@@ -46,6 +46,7 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
         addresses=status.addresses,
         reboot_required=status.reboot_required,
         disk_damage=status.disk_damage,
+        on_shared_pool=record.location.is_shared,
         operation=record.moving or "",
         replication=_replication_summary(record, status.protection),
         ha=None if status.ha is None else r.HaSummary(status.ha.state, status.ha.message),

@@ -25,8 +25,9 @@ export function FailedHostNotice({ node }) {
 }
 
 /** @param {Schema<"RecoverVmReply">} reply */
-function describeFailover({ recovery }) {
+function describeFailover({ vm, recovery }) {
   if (!recovery) return "Nothing to change";
+  if (vm?.status.state === "deleting") return `${recovery.target} finishes the deletion`;
   const lag = duration(Math.max(0, recovery.at_ms - recovery.copy_at_ms) / 1000);
   const loss = recovery.off_since || recovery.from_pool ? "and loses no data" : `from a replica that is ${lag} old`;
   const action = recovery.starts ? "Starts on" : "Stays stopped, and fails over to";
@@ -52,6 +53,6 @@ export function FailoverDialog({ node, onClose }) {
     <${Notice} tone="warn" title=${`Make sure that ${node.name} is powered off`}>
       If the host is still running, each VM will run twice (split brain).
     <//>
-    <p class="muted">Each VM starts from its replica on another host. Writes after the last replication are not in the replica.</p>
+    <p class="muted">A VM on a shared pool keeps its disks. Any other VM starts from its replica, and loses the writes after the last replication.</p>
   <//>`;
 }

@@ -1,54 +1,84 @@
-import { useCall } from "../../api/hooks.js";
-import { serverNow } from "../../api/request-id.js";
+import { useState } from "preact/hooks";
+import { href } from "../../app/router.js";
 import { Button, Card, errorText, Icon } from "../../components/index.js";
+import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { useChanges, useCluster, useOperations } from "../../store/cluster.js";
-import { can } from "../../store/session.js";
-import { findings } from "./findings.js";
+import { useNodes } from "../../store/cluster.js";
+import { useProblems } from "../../store/problems.js";
 
-/** Clocks, overdue backups and damaged backups change without an event in Watch. */
-const POLL_MS = 60_000;
+const TONES = { critical: "danger", warning: "warn", info: "info" };
+const SHOWN_PER_KIND = 3;
+/** A quoted command. The capturing group makes `split` return the commands at the odd positions. */
+const COMMAND = /(?<!\w)'([^']+)'(?!\w)/;
 
 /**
- * @template {Method} M
- * @param {M} method
- * @param {string} kind the name under which Watch reports changes
+ * Returns the screen that shows a problem's subject.
+ * @param {Schema<"Problem">} problem
+ * @param {boolean} hasHostPage false for a witness
  */
-function useIfAllowed(method, kind) {
-  return useCall(method, can(method) ? /** @type {RequestOf<M>} */ ({}) : null, {
-    every: POLL_MS,
-    refresh: useChanges(kind),
-  });
+function linkOf({ kind, subject, node }, hasHostPage) {
+  const [type, name = ""] = subject.split("/");
+  switch (type) {
+    case "vm":
+      return href("vms", name);
+    case "operation":
+      return href("operations", name);
+    case "image":
+      return href("images", ...name.split(":"));
+    case "pool":
+      return href("pools");
+    case "volume":
+      return href("volumes");
+    case "schedule":
+    case "store":
+      return href("backups");
+    default:
+      if (kind === "ha_disarmed") return href("ha");
+      return hasHostPage ? href("hosts", node) : href("hosts");
+  }
 }
 
-/** @param {Pick<import("./findings.js").Facts, "vms" | "nodes" | "usage">} props */
-export function Attention({ vms, nodes, usage }) {
-  const members = useIfAllowed("MemberService/ListMembers", "members");
-  const schedules = useIfAllowed("BackupScheduleService/ListBackupSchedules", "schedules");
-  const status = useIfAllowed("ClusterService/GetClusterStatus", "old_disks");
-  const found = findings({
-    ...{ vms, nodes, usage },
-    operations: [...useOperations().values()],
-    cluster: useCluster(),
-    members: members.data?.members ?? [],
-    schedules: schedules.data?.schedules ?? [],
-    damagedBackups: status.data?.damaged_backups ?? 0,
-    now: serverNow(),
-  });
-  const loading = members.loading || schedules.loading || status.loading;
-  const error = members.error ?? schedules.error ?? status.error;
-  const rows = found.map(
-    ({ tone, title, detail, href }) => html`
-      <li key=${title} class="tone-${tone}">
-        <${Icon} name=${tone} />
-        <div class="grow"><strong>${title}</strong>${detail && html`<div class="muted">${errorText({ message: detail })}</div>`}</div>
-        <${Button} small href=${href} aria-label=${`View: ${title}`}>View<//>
-      </li>
-    `,
-  );
+/** @param {string} message */
+function withCommands(message) {
+  return errorText({ message })
+    .split(COMMAND)
+    .map((part, position) => (position % 2 ? html`<code>${part}</code>` : part));
+}
+
+/** @param {{problem: Schema<"Problem">}} props */
+function Row({ problem }) {
+  const tone = TONES[problem.severity];
+  const title = errorText({ message: problem.summary });
+  const link = linkOf(problem, useNodes().has(problem.node));
+  return html`
+    <li class="tone-${tone}">
+      <${Icon} name=${tone} />
+      <div class="grow">
+        <strong>${title}</strong>
+        ${problem.detail && html`<div class="muted">${withCommands(problem.detail)}</div>`}
+        <div>${withCommands(problem.remedy)}.</div>
+      </div>
+      <${Button} small href=${link} aria-label=${`View: ${title}`}>View<//>
+    </li>
+  `;
+}
+
+export function Attention() {
+  const { data, error, loading } = useProblems();
+  const [showsAll, setShowsAll] = useState(false);
+  if (!data && !error && !loading) return null;
+  const problems = data?.problems ?? [];
+  const groups = Map.groupBy(problems, ({ severity, kind }) => `${severity} ${kind}`);
+  const shown = showsAll ? problems : [...groups.values()].flatMap((group) => group.slice(0, SHOWN_PER_KIND));
+  const hidden = problems.length - shown.length;
+  const omitted = Object.values(data?.omitted ?? {}).reduce((total, count) => total + count, 0);
+  const rows = shown.map((problem) => html`<${Row} key=${`${problem.kind} ${problem.subject}`} problem=${problem} />`);
+  const more = hidden
+    ? html`<li><${Button} small onClick=${() => setShowsAll(true)}>Show ${number(hidden)} more<//></li>`
+    : omitted > 0 && html`<li class="muted">And ${number(omitted)} more of the same kinds.</li>`;
   const conclusion = error
-    ? html`<li class="tone-warn"><${Icon} name="warn" /><span>Some checks could not run. ${errorText(error)}</span></li>`
-    : !found.length &&
+    ? html`<li class="tone-warn"><${Icon} name="warn" /><span>The problems could not be listed. ${errorText(error)}</span></li>`
+    : !problems.length &&
       html`<li class=${loading ? "muted" : "tone-ok"}><${Icon} name="ok" />${loading ? "Checking…" : "Nothing needs attention."}</li>`;
-  return html`<${Card} title="Needs attention" flush><ul class="feed plain-list" aria-busy=${loading}>${rows}${conclusion}</ul><//>`;
+  return html`<${Card} title="Needs attention" flush><ul class="feed plain-list" aria-busy=${loading}>${rows}${more}${conclusion}</ul><//>`;
 }

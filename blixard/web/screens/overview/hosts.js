@@ -29,7 +29,7 @@ function VmTiles({ node, vms }) {
   `;
 }
 
-/** @param {Pick<import("./findings.js").Facts, "vms" | "nodes" | "usage">} props */
+/** @param {import("./overview.js").Facts} props */
 export function Hosts({ vms, nodes, usage }) {
   const leader = useCluster()?.leader;
   const byNode = Map.groupBy(vms, (vm) => vm.node);

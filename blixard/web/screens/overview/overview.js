@@ -10,6 +10,8 @@ import { BusiestVms, RecentChanges } from "./activity.js";
 import { Attention } from "./attention.js";
 import { Hosts } from "./hosts.js";
 
+/** @typedef {{vms: Schema<"VmSummary">[], nodes: Schema<"Node">[], usage: Map<string, Schema<"Usage">>}} Facts */
+
 /**
  * @template T
  * @param {T[]} items
@@ -25,7 +27,7 @@ function UsageStat({ label, used, total, detail }) {
   return html`<${Stat} label=${label} value=${percent(total ? used / total : 0)} detail=${meter} />`;
 }
 
-/** @param {Pick<import("./findings.js").Facts, "vms" | "nodes" | "usage">} props */
+/** @param {Facts} props */
 function Figures({ vms, nodes, usage }) {
   const otherStates = [...Map.groupBy(vms, (vm) => vm.state)].filter(([state]) => state !== "running");
   const running = vms.length - sum(otherStates, ([, group]) => group.length);
@@ -100,17 +102,19 @@ export default function Overview() {
     const empty = html`<${Empty} icon="lock" title="You do not have access to VMs">The role ${role} may not list them.<//>`;
     return html`<${Page} title="Overview"><${Card}>${empty}<//><//>`;
   }
-  const content = () => html`
-    <${Figures} ...${facts} />
-    ${!vms.length && html`<${FirstSteps} />`}
-    <${Attention} ...${facts} />
+  // The problems do not wait for the other data, which needs a quorum.
+  const isLoaded = synced && !loading;
+  const figures = () => html`<${Figures} ...${facts} />${!vms.length && html`<${FirstSteps} />`}`;
+  const details = () => html`
     ${nodes.length > 0 && html`<${Hosts} ...${facts} />`}
     <div class="overview-columns"><${RecentChanges} /><${BusiestVms} /></div>
   `;
   const create = html`<${Button} kind="primary" icon="plus" href=${href("create-vm")} needs="VmService/CreateVm">Create VM<//>`;
   return html`
     <${Page} title="Overview" subtitle=${tenants.length > 0 && `Tenant ${tenants.join(", ")}`} actions=${vms.length > 0 && create}>
-      ${synced && !loading ? content() : html`<${Loading} />`}
+      ${isLoaded && figures()}
+      <${Attention} />
+      ${isLoaded ? details() : html`<${Loading} />`}
     <//>
   `;
 }

@@ -1,0 +1,85 @@
+"""Problems: the conditions of a cluster that need an operator's attention."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from blixard.model.base import Value
+
+
+class Severity(StrEnum):
+    """How urgent a problem is. The most urgent severity comes first."""
+
+    CRITICAL = "critical"  # a VM, a node or the cluster is down, or data is damaged
+    WARNING = "warning"  # protection is reduced, or a failure is foreseeable
+    INFO = "info"  # a task is pending, and nothing is at risk
+
+
+class ProblemKind(StrEnum):
+    """The known values of `Problem.kind`. Causes come before their effects.
+
+    A value never changes its meaning. docs/operations/problems.md describes each kind.
+    """
+
+    NO_QUORUM = "no_quorum"
+    NODE_UNREACHABLE = "node_unreachable"
+    NODE_NOT_READY = "node_not_ready"
+    RELAY_UNREACHABLE = "relay_unreachable"
+    QUORUM_AT_RISK = "quorum_at_risk"
+    QUORUM_DEPENDS_ON_RELAY = "quorum_depends_on_relay"
+    CERTIFICATE_EXPIRING = "certificate_expiring"
+    CLOCK_SKEW = "clock_skew"
+    NODE_DISK_LOW = "node_disk_low"
+    NODE_MEMORY_LOW = "node_memory_low"
+    NODE_CORDONED = "node_cordoned"
+    POOL_UNAVAILABLE = "pool_unavailable"
+    POOL_SPACE_LOW = "pool_space_low"
+    IMAGE_DAMAGED = "image_damaged"
+    HA_DISARMED = "ha_disarmed"
+    SPLIT_BRAIN = "split_brain"
+    MIGRATION_WAITING = "migration_waiting"
+    VM_DISK_DAMAGED = "vm_disk_damaged"
+    HA_VM_DOWN = "ha_vm_down"
+    VM_DOWN = "vm_down"
+    VM_UNREACHABLE = "vm_unreachable"
+    REPLICA_DAMAGED = "replica_damaged"
+    REPLICATION_LAGGING = "replication_lagging"
+    HA_VM_UNPROTECTED = "ha_vm_unprotected"
+    VOLUME_DETACHED = "volume_detached"
+    VM_DELETION_WAITING = "vm_deletion_waiting"
+    VM_RESTART_REQUIRED = "vm_restart_required"
+    BACKUP_DAMAGED = "backup_damaged"
+    BACKUP_FAILING = "backup_failing"
+    OPERATION_FAILED = "operation_failed"
+    OLD_DISK = "old_disk"
+
+
+class Problem(Value, frozen=True):
+    """A condition that needs attention. `kind` and `subject` identify it for as long as it lasts.
+
+    :param kind: a `ProblemKind`. The type is a string, because a later version may add kinds.
+    :param subject: ``cluster``, or ``TYPE/NAME`` as in ``vm/web1``.
+    :param remedy: what to do in the current state. Commands are enclosed in single quotes.
+    :param node: the node that has the subject, if there is exactly one.
+    :param tenant: the tenant that owns the subject; '' for a part of the cluster itself.
+    """
+
+    kind: str = ""
+    subject: str = ""
+    severity: Severity = Severity.WARNING
+    summary: str = ""
+    detail: str = ""
+    remedy: str = ""
+    node: str = ""
+    tenant: str = ""
+
+
+class FaultTolerance(Value, frozen=True):
+    """How many more hosts can fail, given the paths and relays between the voters.
+
+    `spare_hosts` counts the hosts of voters and of relays, in the worst case. `critical_nodes` are
+    the nodes without whose host the cluster has no quorum.
+    """
+
+    spare_hosts: int = 0
+    critical_nodes: tuple[str, ...] = ()

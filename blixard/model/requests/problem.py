@@ -1,0 +1,51 @@
+"""Requests and replies for the list of the cluster's problems."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.problem import FaultTolerance, Problem, ProblemKind
+from blixard.model.transport import PeerPath, RelayConnection
+
+
+class ListProblemsRequest(Value, frozen=True):
+    pass
+
+
+class ListProblemsReply(Value, frozen=True):
+    """The problems that the caller may see, the most severe first.
+
+    `omitted` counts, by kind, the problems that exceed the limit for one kind. `fault_tolerance` is
+    None without quorum, and if etcd provides the quorum.
+    """
+
+    problems: tuple[Problem, ...] = ()
+    omitted: dict[str, int] = {}
+    fault_tolerance: FaultTolerance | None = None
+
+    @property
+    def lacks_quorum(self) -> bool:
+        """Whether the node that answered cannot reach a quorum."""
+        return any(problem.kind == ProblemKind.NO_QUORUM for problem in self.problems)
+
+
+class GetNodeObservationsRequest(Value, frozen=True):
+    pass
+
+
+class NodeObservations(Value, frozen=True):
+    """What a node knows about itself beyond the replicated state. A time is 0 if it is unknown.
+
+    :param paths: the node's paths to the voters.
+    :param hosted_relays: the URLs of the relays that run on the node's own host.
+    :param damaged_backups: the number of damaged backups in each store that has any.
+    """
+
+    not_ready_reason: str = ""
+    certificate_expires_at_ms: int = 0
+    ca_expires_at_ms: int = 0
+    relays: tuple[RelayConnection, ...] = ()
+    paths: tuple[PeerPath, ...] = ()
+    hosted_relays: tuple[str, ...] = ()
+    memory_used_bytes: int = 0
+    memory_total_bytes: int = 0
+    damaged_backups: dict[str, int] = {}

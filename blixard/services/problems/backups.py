@@ -1,0 +1,53 @@
+"""Finds the problems of backup stores and backup schedules. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC
+
+from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.schedule import RunState
+from blixard.scheduler.backup.due import schedule_statuses
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.text import join_reasons
+
+
+def damaged(facts: Facts) -> Iterator[Problem]:
+    """Report each store with damaged backups once, although several nodes may have the store."""
+    worst: dict[str, tuple[int, str]] = {}
+    for node, observed in facts.observations.items():
+        for store, count in observed.damaged_backups.items():
+            worst[store] = max(worst.get(store, (0, "")), (count, node))
+    for store, (count, node) in worst.items():
+        yield Problem(
+            kind=ProblemKind.BACKUP_DAMAGED,
+            subject=f"store/{store}",
+            severity=Severity.CRITICAL,
+            summary=f"store {store} has damaged backups: {count}",
+            remedy=f"list them with 'blixard vm backup list --store {store} --node {node}'. Back "
+            "up their VMs with --full, and delete the backups that stay damaged",
+        )
+
+
+def failing_schedules(facts: Facts) -> Iterator[Problem]:
+    """Report each schedule with a failed or overdue backup, or with a VM that does not exist."""
+    for name, schedule in facts.state.schedules.items():
+        if schedule.spec.paused:
+            continue
+        zone = facts.time_zones.get(schedule.spec.time_zone, UTC)
+        # `failures` also covers a running retry, during which the problem must not clear.
+        if reasons := {
+            vm.name: vm.message or "the backup is overdue"
+            for vm in schedule_statuses(facts.state, schedule, facts.now_ms, zone)
+            if vm.overdue or vm.failures or vm.state is RunState.MISSING
+        }:
+            yield Problem(
+                kind=ProblemKind.BACKUP_FAILING,
+                subject=f"schedule/{name}",
+                severity=Severity.WARNING,
+                summary=f"backups of schedule {name} have failed or are overdue",
+                detail=join_reasons(reasons),
+                remedy=f"remove the cause. 'blixard vm backup schedule show {name}' shows the "
+                "next attempt for each VM",
+                tenant=schedule.tenant,
+            )

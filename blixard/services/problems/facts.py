@@ -1,0 +1,44 @@
+"""The input of the rules that find problems."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import tzinfo
+
+from blixard.model.cluster import Member
+from blixard.model.requests import NodeObservations
+from blixard.state.cluster import ClusterState
+from blixard.state.scope import ScopedState
+
+ASK_ADMINISTRATOR = "ask an administrator of the cluster"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    """What one node knows about the cluster at one moment.
+
+    :param state: the replicated state, as the caller's tenants see it.
+    :param node: the node that gathered the facts.
+    :param members: the leader's view of the members, or without quorum the view of `node`.
+    :param observations: the newest observations of each node that has reported any.
+    :param time_zones: the time zones of the backup schedules, by name.
+    """
+
+    state: ClusterState
+    node: str
+    now_ms: int
+    has_quorum: bool = True
+    uses_etcd: bool = False
+    members: tuple[Member, ...] = ()
+    observations: Mapping[str, NodeObservations] = field(default_factory=dict)
+    time_zones: Mapping[str, tzinfo] = field(default_factory=dict)
+
+    @property
+    def tenants(self) -> frozenset[str] | None:
+        """The tenants to which the caller is restricted, or None for an unrestricted caller."""
+        return self.state.tenants if isinstance(self.state, ScopedState) else None
+
+    def privileged(self, remedy: str) -> str:
+        """Return a remedy that needs cluster-wide permissions, or its substitute for a tenant."""
+        return remedy if self.tenants is None else ASK_ADMINISTRATOR

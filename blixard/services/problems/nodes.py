@@ -1,0 +1,158 @@
+"""Finds the problems of single nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.model.cluster import CLOCKS_DIFFER_MS, MemberState
+from blixard.model.placement import NodeState
+from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.sizes import format_bytes
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.storage import describe_low_space
+from blixard.state.liveness import unreachable_reason, unreachable_since
+from blixard.state.migration.drain import node_state
+
+MEMORY_USED_MAX = 0.95
+_SYNC_CLOCK = "run 'timedatectl set-ntp true' or 'chronyc makestep'"
+
+
+def _problem(
+    node: str, kind: ProblemKind, severity: Severity, *, summary: str, detail: str = "", remedy: str
+) -> Problem:
+    return Problem(
+        kind=kind,
+        subject=f"node/{node}",
+        severity=severity,
+        summary=summary,
+        detail=detail,
+        remedy=remedy,
+        node=node,
+    )
+
+
+def unreachable(facts: Facts) -> Iterator[Problem]:
+    """Report the unreachable nodes.
+
+    The mark in the state is preferred, because a restart of a daemon does not set it. A witness has
+    no such mark, and without quorum the marks are out of date.
+    """
+    for member in facts.members:
+        name = member.name
+        summary = unreachable_reason(facts.state, name)
+        if member.witness or (member.votes and not facts.has_quorum):
+            is_down = member.state is MemberState.UNREACHABLE
+            role = "witness" if member.witness else "node"
+            summary = f"{role} {name} is unreachable" if is_down else ""
+        if summary:
+            is_idle = member.witness or node_state(facts.state, name) is NodeState.DRAINED
+            yield _problem(
+                name,
+                ProblemKind.NODE_UNREACHABLE,
+                Severity.WARNING if is_idle else Severity.CRITICAL,
+                summary=summary,
+                remedy=facts.privileged(
+                    f"check the power and the network of {name}, and run 'blixard doctor' there"
+                ),
+            )
+
+
+def not_ready(facts: Facts) -> Iterator[Problem]:
+    """Report the nodes whose daemon runs but serves no requests."""
+    for name, observed in facts.observations.items():
+        if observed.not_ready_reason:
+            yield _problem(
+                name,
+                ProblemKind.NODE_NOT_READY,
+                Severity.WARNING,
+                summary=f"node {name} is not ready",
+                detail=observed.not_ready_reason,
+                remedy=f"if this lasts, read 'journalctl -u blixardd' on {name}",
+            )
+
+
+def clock_skew(facts: Facts) -> Iterator[Problem]:
+    """Report each wrong clock, and clocks that differ without a majority for either."""
+    accepted = []
+    for member in facts.members:
+        if (clock := member.clock) is None:
+            continue
+        if not clock.wrong:
+            accepted.append((clock.ahead_ms, member.name))
+            continue
+        skew = roughly(abs(clock.ahead_ms) / 1000)
+        direction = "ahead of" if clock.ahead_ms > 0 else "behind"
+        yield _problem(
+            member.name,
+            ProblemKind.CLOCK_SKEW,
+            Severity.WARNING,
+            summary=f"the clock of {member.name} is {skew} {direction} the clocks of most voters",
+            remedy=f"on {member.name}, {_SYNC_CLOCK}",
+        )
+    if accepted and (spread_ms := max(accepted)[0] - min(accepted)[0]) > CLOCKS_DIFFER_MS:
+        yield Problem(
+            kind=ProblemKind.CLOCK_SKEW,
+            subject="cluster",
+            severity=Severity.WARNING,
+            summary=f"the clock of {max(accepted)[1]} is {roughly(spread_ms / 1000)} ahead of the "
+            f"clock of {min(accepted)[1]}, and no majority of voters agrees with either",
+            remedy=f"compare both with a reliable clock. On the wrong node, {_SYNC_CLOCK}",
+        )
+
+
+def low_disks(facts: Facts) -> Iterator[Problem]:
+    """Report the nodes whose data directory or replica directory is nearly full."""
+    for name, space in facts.state.rooms.items():
+        sizes = {"data": (space.disk_mib, space.free_mib), "replica": space.replica_disk or (0, 0)}
+        details = [
+            f"the {directory} directory has {free}"
+            for directory, size in sizes.items()
+            if (free := describe_low_space(*size))
+        ]
+        if details and name in facts.state.nodes:
+            yield _problem(
+                name,
+                ProblemKind.NODE_DISK_LOW,
+                Severity.WARNING,
+                summary=f"the disk of node {name} is nearly full",
+                detail="; ".join(details),
+                remedy="enlarge the file system, or migrate or delete some of the VMs in "
+                f"'blixard vm list --node {name}'",
+            )
+
+
+def low_memory(facts: Facts) -> Iterator[Problem]:
+    """Report the hosts that have almost no memory available."""
+    for name, observed in facts.observations.items():
+        used, total = observed.memory_used_bytes, observed.memory_total_bytes
+        if used > total * MEMORY_USED_MAX and name in facts.state.nodes:
+            yield _problem(
+                name,
+                ProblemKind.NODE_MEMORY_LOW,
+                Severity.WARNING,
+                summary=f"node {name} is nearly out of memory",
+                detail=f"{format_bytes(total - used)} of {format_bytes(total)} are available",
+                remedy=f"migrate or stop VMs: 'blixard top --node {name} --sort memory' lists the "
+                "largest",
+            )
+
+
+def cordoned(facts: Facts) -> Iterator[Problem]:
+    """Report the nodes that an operator has taken out of service."""
+    for name, cordon in facts.state.cordons.items():
+        phase = node_state(facts.state, name)
+        if phase is NodeState.DRAINING:
+            remedy = f"wait for the drain: see 'blixard operation show {cordon.operation}'"
+        elif unreachable_since(facts.state, name) or not cordon.operation:
+            remedy = f"after the maintenance, run 'blixard node uncordon {name}'"
+        else:
+            remedy = f"after the maintenance, run 'blixard node return {name} --uncordon'"
+        yield _problem(
+            name,
+            ProblemKind.NODE_CORDONED,
+            Severity.INFO,
+            summary=f"node {name} is {phase}, and accepts no VMs",
+            detail=cordon.reason,
+            remedy=remedy,
+        )

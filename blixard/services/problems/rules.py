@@ -1,0 +1,99 @@
+"""Derives the list of problems from the facts. Pure.
+
+A rule is a function that yields at most one problem for each kind and subject. To add a kind, add
+a `ProblemKind`, a rule, and a row in docs/operations/problems.md.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+
+from msgspec.structs import replace
+
+from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.services.problems import backups, certificates, nodes, operations, quorum, storage, vms
+from blixard.services.problems.facts import Facts
+
+PER_KIND_MAX = 100
+"""Bounds the size of a reply and the number of metric series when a failure affects many VMs."""
+RESTORE_QUORUM = "restore the quorum first. Until then, this entry may be out of date"
+
+_Rule = Callable[[Facts], Iterable[Problem]]
+
+_LIVE_RULES: tuple[_Rule, ...] = (
+    quorum.no_quorum,
+    quorum.risks,
+    quorum.unreachable_relays,
+    nodes.unreachable,
+    nodes.not_ready,
+    nodes.clock_skew,
+    certificates.expiring,
+)
+"""The rules whose findings and remedies hold without quorum."""
+_STATE_RULES: tuple[_Rule, ...] = (
+    nodes.low_disks,
+    nodes.low_memory,
+    nodes.cordoned,
+    storage.pools,
+    storage.damaged_images,
+    storage.old_disks,
+    vms.ha_disarmed,
+    vms.all_vms,
+    operations.waiting_migrations,
+    operations.recent_failures,
+    backups.damaged,
+    backups.failing_schedules,
+)
+_TENANT_RULES = frozenset[_Rule](
+    {
+        quorum.no_quorum,
+        nodes.unreachable,
+        storage.pools,
+        storage.damaged_images,
+        storage.old_disks,
+        vms.ha_disarmed,
+        vms.all_vms,
+        operations.waiting_migrations,
+        operations.recent_failures,
+        backups.failing_schedules,
+    }
+)
+"""The rules that run for a tenant. Each of them reveals only what the tenant can list anyway."""
+
+_SEVERITY_ORDER = {severity: position for position, severity in enumerate(Severity)}
+_KIND_ORDER = {kind.value: position for position, kind in enumerate(ProblemKind)}
+
+
+def find_problems(facts: Facts) -> list[Problem]:
+    """Return all problems, ordered by severity, kind and subject."""
+    problems = list(_apply(_LIVE_RULES, facts))
+    if facts.has_quorum:
+        problems += _apply(_STATE_RULES, facts)
+    else:
+        # The state has stopped changing. At the current time, every replica would seem to lag.
+        last_known = dataclasses.replace(facts, now_ms=facts.state.clock_ms)
+        remedy = facts.privileged(RESTORE_QUORUM)
+        problems += (replace(found, remedy=remedy) for found in _apply(_STATE_RULES, last_known))
+    return sorted(
+        problems,
+        key=lambda found: (_SEVERITY_ORDER[found.severity], _KIND_ORDER[found.kind], found.subject),
+    )
+
+
+def truncate(problems: Iterable[Problem]) -> tuple[tuple[Problem, ...], dict[str, int]]:
+    """Return the first `PER_KIND_MAX` problems of each kind, and the number omitted by kind."""
+    kept, counts = [], Counter[str]()
+    for problem in problems:
+        counts[problem.kind] += 1
+        if counts[problem.kind] <= PER_KIND_MAX:
+            kept.append(problem)
+    omitted = {kind: count - PER_KIND_MAX for kind, count in counts.items() if count > PER_KIND_MAX}
+    return tuple(kept), omitted
+
+
+def _apply(rules: Iterable[_Rule], facts: Facts) -> Iterator[Problem]:
+    for rule in rules:
+        if facts.tenants is None or rule in _TENANT_RULES:
+            yield from rule(facts)

@@ -1,0 +1,157 @@
+"""Implements ProblemService: gathers the facts, and applies the rules to them.
+
+Every wait for another node is short, because callers need an answer most when nodes hang.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from blixard.config.time_zones import zone_or_utc
+from blixard.model import requests as r
+from blixard.model.cluster import Member
+from blixard.model.errors import BlixardError
+from blixard.model.problem import Problem
+from blixard.schema.methods import BY_KEY
+from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
+from blixard.services.cluster.members import require_membership
+from blixard.services.cluster.reachability import with_probed_reachability
+from blixard.services.cluster.service import leader_name
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.observations import Observer
+from blixard.services.problems.rules import find_problems, truncate
+from blixard.services.problems.topology import fault_tolerance
+from blixard.services.usage.gathering import Gatherer
+from blixard.services.views.members import member_views
+
+LEADER_TIMEOUT_SECONDS = 3.0
+
+LIST_METHODS = {
+    "cluster": BY_KEY["ClusterService/GetClusterStatus"],
+    "node": BY_KEY["NodeService/ListNodes"],
+    "relay": BY_KEY["MemberService/GetTransportStatus"],
+    "pool": BY_KEY["PoolService/ListPools"],
+    "image": BY_KEY["VmImageService/ListVmImages"],
+    "vm": BY_KEY["VmService/ListVms"],
+    "volume": BY_KEY["VolumeService/ListVolumes"],
+    "old-disk": BY_KEY["NodeService/ListOldDisks"],
+    "operation": BY_KEY["OperationService/ListOperations"],
+    "schedule": BY_KEY["BackupScheduleService/ListBackupSchedules"],
+    "store": BY_KEY["VmService/ListVmBackupStores"],
+}
+"""The method that a caller must be allowed to use in order to see each type of subject."""
+
+
+class ProblemService:
+    """The handlers for problems. `readiness` returns why the node is not ready, or ''."""
+
+    def __init__(self, readiness: Callable[[], str]) -> None:
+        self._readiness = readiness
+        self._observer = Observer()
+        self._gatherer = Gatherer()
+        self._last_observed: dict[int, r.NodeObservations] = {}
+        """By member ID. A missed reply must not make a node's problems clear and appear again."""
+
+    async def list_problems(
+        self, ctx: CallContext, request: r.ListProblemsRequest
+    ) -> r.ListProblemsReply:
+        """Return the problems whose subjects the caller may list."""
+        facts = await self._gather_facts(ctx.node_ctx)
+        ctx.reauthorize()  # the state has caught up with the leader meanwhile
+        visible_types = {
+            subject_type
+            for subject_type, method in LIST_METHODS.items()
+            if ctx.denial(method, method.request()) is None
+        }
+        return await asyncio.to_thread(_reply, facts, visible_types)
+
+    async def get_node_observations(
+        self, ctx: CallContext, request: r.GetNodeObservationsRequest
+    ) -> r.NodeObservations:
+        """Return this node's observations to the node that computes the list."""
+        return await self._observer.observe(ctx.node_ctx, self._readiness())
+
+    async def problems_for_metrics(self, node_ctx: NodeContext) -> tuple[Problem, ...]:
+        """Return all problems on the leader, or on a voter without a leader. Otherwise none.
+
+        If every node answered, a scrape of all nodes would make each node call all other nodes.
+        """
+        status = require_membership(node_ctx).status()
+        is_leaderless_voter = not status.leader and status.node in status.configuration.voters
+        if not (status.is_leader or is_leaderless_voter):
+            return ()
+        facts = await self._gather_facts(node_ctx)
+        return (await asyncio.to_thread(_reply, facts, LIST_METHODS)).problems
+
+    async def _gather_facts(self, node_ctx: NodeContext) -> Facts:
+        (has_quorum, members), observations = await asyncio.gather(
+            _examine_quorum(node_ctx), self._gather_observations(node_ctx)
+        )
+        return Facts(
+            state=node_ctx.state,
+            node=node_ctx.node,
+            now_ms=node_ctx.now_ms(),
+            has_quorum=has_quorum,
+            uses_etcd=node_ctx.cluster_ports.uses_etcd,
+            members=members,
+            observations=observations,
+        )
+
+    async def _gather_observations(self, node_ctx: NodeContext) -> dict[str, r.NodeObservations]:
+        members = node_ctx.state.members
+        requests = dict.fromkeys(members, r.GetNodeObservationsRequest())
+        replies = await self._gatherer.ask_peers(node_ctx, requests)
+        observations = {}
+        for name, member in members.items():
+            if (reply := replies.get(name)) is not None:
+                observations[name] = reply
+            elif (last := self._last_observed.get(member.id)) is not None:
+                observations[name] = _lasting_part(last)
+        self._last_observed = {members[name].id: found for name, found in observations.items()}
+        own = await self._observer.observe(node_ctx, self._readiness())
+        return observations | {node_ctx.node: own}
+
+
+def _lasting_part(observed: r.NodeObservations) -> r.NodeObservations:
+    """Return the observations that remain plausible while their node does not answer."""
+    return replace(observed, not_ready_reason="", relays=(), paths=(), memory_used_bytes=0)
+
+
+async def _examine_quorum(node_ctx: NodeContext) -> tuple[bool, tuple[Member, ...]]:
+    """Return whether this node reaches a quorum, and the best available view of the members."""
+    has_quorum, membership = False, require_membership(node_ctx)
+    if leader := leader_name(node_ctx):
+        with suppress(BlixardError, TimeoutError):
+            async with asyncio.timeout(LEADER_TIMEOUT_SECONDS):
+                await node_ctx.consensus.read_index()
+                has_quorum = True
+                if leader != node_ctx.node:
+                    reply = await node_ctx.call_peer(leader, r.ListMembersRequest())
+                    assert isinstance(reply, r.ListMembersReply)
+                    return True, reply.members
+    progress = membership.member_progress() if has_quorum else {}
+    members = member_views(node_ctx.state, membership.status(), progress, node_ctx.clocks)
+    if has_quorum:
+        return True, members
+    voters = tuple(member for member in members if member.votes)
+    others = tuple(member for member in members if not member.votes)
+    return False, await with_probed_reachability(node_ctx, voters) + others
+
+
+def _reply(facts: Facts, visible_types: Collection[str]) -> r.ListProblemsReply:
+    """Build the reply. Blocking, because it reads time zone files and visits every VM."""
+    zones = {schedule.spec.time_zone for schedule in facts.state.schedules.values()}
+    facts = dataclasses.replace(facts, time_zones={zone: zone_or_utc(zone) for zone in zones})
+    problems, omitted = truncate(
+        problem
+        for problem in find_problems(facts)
+        if problem.subject.partition("/")[0] in visible_types
+    )
+    tolerance = fault_tolerance(facts) if "node" in visible_types else None
+    return r.ListProblemsReply(problems=problems, omitted=omitted, fault_tolerance=tolerance)

@@ -1,0 +1,127 @@
+"""Finds the problems of storage pools, images and old disks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import UNSET
+
+from blixard.model.pool import PoolRecord
+from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.volume import MIB
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.text import join_names, join_reasons
+from blixard.state.liveness import unreachable_since
+from blixard.state.pools import disks
+from blixard.state.replication.old_disks import disks_using_space
+
+FREE_SPACE_MIN = 0.1
+
+
+def describe_low_space(size_mib: int, free_mib: int) -> str:
+    """Describe the free space of a file system that is nearly full; otherwise return ''."""
+    if free_mib >= size_mib * FREE_SPACE_MIN:
+        return ""
+    return f"{format_bytes(free_mib * MIB)} of {format_bytes(size_mib * MIB)} free"
+
+
+def pools(facts: Facts) -> Iterator[Problem]:
+    """Report the problems of the pools that the caller may use."""
+    state = facts.state
+    if not state.pools:
+        return
+    in_use = {(vm.location.pool, vm.node) for vm in state.visible_vms()}
+    in_use.update((volume.location.pool, volume.node) for volume in state.volumes.values())
+    for pool in state.pools.values():
+        if facts.tenants is None or any(map(pool.spec.admits, facts.tenants)):
+            # The last report of an unreachable node says nothing about the pool's current state.
+            nodes = [node for node in pool.reports if not unreachable_since(state, node)]
+            yield from _unavailable(facts, pool, nodes, in_use)
+            yield from _low_space(facts, pool, nodes)
+
+
+def _unavailable(
+    facts: Facts, pool: PoolRecord, nodes: list[str], in_use: set[tuple[str, str]]
+) -> Iterator[Problem]:
+    name = pool.spec.name
+    reasons = {node: reason for node in nodes if (reason := disks.problem_on(pool, node))}
+    if not reasons:
+        return
+    has_disks = any((name, node) in in_use for node in reasons)
+    yield Problem(
+        kind=ProblemKind.POOL_UNAVAILABLE,
+        subject=f"pool/{name}",
+        severity=Severity.CRITICAL if has_disks else Severity.WARNING,
+        summary=f"pool {name} is unavailable on {join_names(reasons)}",
+        detail=join_reasons(reasons),
+        remedy=facts.privileged(
+            f"mount or repair the pool's file system there, then check 'blixard pool show {name}'"
+        ),
+        tenant=pool.spec.tenant,
+    )
+
+
+def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Problem]:
+    if low := {
+        node: free
+        for node in nodes
+        if (free := describe_low_space(pool.reports[node].size_mib, pool.reports[node].free_mib))
+    }:
+        yield Problem(
+            kind=ProblemKind.POOL_SPACE_LOW,
+            subject=f"pool/{pool.spec.name}",
+            severity=Severity.WARNING,
+            summary=f"pool {pool.spec.name} is nearly full",
+            detail=join_reasons(low),
+            remedy=facts.privileged("enlarge the file system, or move disks to another pool"),
+            tenant=pool.spec.tenant,
+        )
+
+
+def damaged_images(facts: Facts) -> Iterator[Problem]:
+    """Report the images of which a node has a damaged replica."""
+    intact = {image.sha256 for image in facts.state.images.values() if image.sources}
+    for image in facts.state.images.values():
+        if image.damaged_on:
+            is_repairable, nodes = image.sha256 in intact, join_names(image.damaged_on)
+            yield Problem(
+                kind=ProblemKind.IMAGE_DAMAGED,
+                subject=f"image/{image.key}",
+                severity=Severity.WARNING if is_repairable else Severity.CRITICAL,
+                summary=f"image {image.key} is damaged on {nodes}",
+                remedy=facts.privileged(
+                    f"check the disks of {nodes}. The image is repaired from another node"
+                    if is_repairable
+                    else "import the same file again, under the same name and version"
+                ),
+                tenant=image.owner,
+            )
+
+
+def old_disks(facts: Facts) -> Iterator[Problem]:
+    """Report the disks that failovers have left behind, once their nodes have found them."""
+    for disk in disks_using_space(facts.state):
+        if disk.split_brain_at_ms is not UNSET:
+            kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
+            summary = f"VM {disk.name} kept running on {disk.node} after its failover"
+            detail = f"old disk {disk.id} has writes that the VM lacks"
+        elif not (disk.awaited or disk.deleting):
+            kind, severity = ProblemKind.OLD_DISK, Severity.INFO
+            summary = f"a failover left an old disk of VM {disk.name} on {disk.node}"
+            detail = f"the files use {format_bytes(disk.size_bytes)}"
+        else:
+            continue
+        yield Problem(
+            kind=kind,
+            subject=f"old-disk/{disk.id}",
+            severity=severity,
+            summary=summary,
+            detail=detail,
+            remedy=facts.privileged(
+                "save the data that you need from the files in 'blixard vm old-disk list', then "
+                f"run 'blixard vm old-disk delete {disk.id}'"
+            ),
+            node=disk.node,
+            tenant=disk.owner,
+        )

@@ -1,0 +1,96 @@
+"""Chooses the remedy for a VM's problem. Pure.
+
+A failover is advised only if the planner of `blixard vm recover` accepts it in the current state.
+"""
+
+from __future__ import annotations
+
+from blixard.model.errors import BlixardError, Reason
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeRecord
+from blixard.scheduler.replication.failover import plan_failover
+from blixard.services.problems.facts import Facts
+from blixard.state.liveness import unreachable_since
+from blixard.state.placement.capacity import capacity_blocker
+from blixard.state.pools.disks import node_blocker
+from blixard.state.vm.disk_damage import known_damage
+
+
+def for_lost_host(facts: Facts, vm: VmRecord) -> str:
+    """Return how to get a VM back, or to finish its deletion, while its node is unreachable."""
+    remedy = f"bring back node {vm.node}"
+    if vm.moving:
+        remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"
+    elif command := _recover_command(facts, vm, host_is_off=True):
+        remedy += f". Only if the host is powered off, run '{command}'"
+        if not vm.location.is_shared:
+            remedy += ", which loses the writes since the last replication"
+    elif vm.location.is_shared or (vm.has_copy and not vm.deleting):
+        remedy += _failover_obstacle(facts, vm)
+    elif not vm.deleting:
+        remedy += (
+            ". If the host is lost and the VM has a backup, run "
+            f"'blixard vm backup restore {vm.name} --replace --host-is-off'"
+        )
+    return facts.privileged(remedy)
+
+
+def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
+    """Return how to replace a VM's damaged disk."""
+    if unreachable_since(facts.state, vm.node):
+        return for_lost_host(facts, vm)
+    if command := _recover_command(facts, vm, host_is_off=False):
+        return facts.privileged(f"fail over to the replica with '{command}'")
+    return (
+        f"if the VM has a backup, run 'blixard vm stop {vm.name} --force' and "
+        f"'blixard vm backup restore {vm.name} --replace'"
+    )
+
+
+def for_down_guest(facts: Facts, vm: VmRecord) -> str:
+    """Return how to get a guest running that is down on a reachable node."""
+    state, start = facts.state, f"'blixard vm start {vm.name}'"
+    if known_damage(vm):
+        return for_damaged_disk(facts, vm)
+    if vm.moving:
+        return f"wait for the migration: see 'blixard operation show {vm.moving}'"
+    if node_blocker(state, vm, vm.node):
+        return facts.privileged(f"make the VM's pools available on node {vm.node}")
+    if vm.state is VmState.PAUSED:
+        return f"remove the cause, then run 'blixard vm resume {vm.name}'"
+    if vm.node in state.cordons:
+        return facts.privileged(f"run 'blixard node uncordon {vm.node}', then {start}")
+    if state.placement_rules.enforced and capacity_blocker(state, vm.node, vm, on=True):
+        return facts.privileged(f"stop or migrate other VMs of node {vm.node}, then run {start}")
+    return f"remove the cause, then run {start}"
+
+
+def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str:
+    """Return how to resolve a volume that a failover left behind."""
+    attach = f"attach the volume to VM {vm.name} again"
+    if volume.node != vm.node:
+        attach = f"migrate VM {vm.name} to {volume.node} and attach the volume again"
+    if unreachable_since(facts.state, volume.node):
+        attach = f"when node {volume.node} is back, {attach}"
+    return f"{attach}. If its data is not needed, run 'blixard volume delete {volume.name}'"
+
+
+def _recover_command(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:
+    command = f"blixard vm recover {vm.name}" + (" --host-is-off" if host_is_off else "")
+    if (refusal := _failover_refusal(facts, vm, host_is_off=host_is_off)) is None:
+        return command
+    return f"{command} --force" if refusal.reason == Reason.FORCE_REQUIRED else ""
+
+
+def _failover_obstacle(facts: Facts, vm: VmRecord) -> str:
+    refusal = _failover_refusal(facts, vm, host_is_off=True)
+    return f". A failover is not possible now: {refusal.message}" if refusal else ""
+
+
+def _failover_refusal(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> BlixardError | None:
+    try:
+        plan_failover(facts.state, vm, node="", host_is_off=host_is_off, force=False)
+    except BlixardError as error:
+        return error
+    return None
