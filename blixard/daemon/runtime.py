@@ -174,6 +174,7 @@ class NodeRuntime:
                 cluster_switch=cluster_switch,
                 check_reachable=_check_reachable,
                 hardware_id=settings.node.hardware_id,
+                uses_etcd=settings.consensus.engine == "etcd",
                 ui_urls=ui_urls,
             ),
             image_ports=ImagePorts(

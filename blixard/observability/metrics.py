@@ -34,6 +34,7 @@ from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.observability.problem_metrics import ProblemMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
 from blixard.observability.usage_metrics import UsageMetrics
@@ -103,6 +104,7 @@ class Metrics:
         self.schedules = ScheduleMetrics(self.registry)
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
+        self.problems = ProblemMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images whose replica on this node is damaged or missing.",

@@ -19,6 +19,7 @@ import {
 import { count, mib, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes, useOperations, useSynced, useVms } from "../../store/cluster.js";
+import { useProblems } from "../../store/problems.js";
 import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
 import { FailedHostNotice } from "../ha/failover.js";
@@ -78,6 +79,21 @@ function Faults({ node }) {
 }
 
 /**
+ * Says whether the quorum survives the shutdown of a drained host.
+ * @param {{name: string, isOff: boolean}} props
+ */
+function ShutdownAdvice({ name, isOff }) {
+  const { data, error } = useProblems();
+  const unreachable = useMembers().filter((member) => member.votes && member.state === "unreachable");
+  const tolerance = error ? undefined : data?.fault_tolerance;
+  if (isOff) return "No VM runs here.";
+  if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
+  if (!tolerance.critical_nodes.includes(name)) return "No VM runs here, so you can shut the host down.";
+  const wait = unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
+  return html`No VM runs here, but <strong>the cluster loses its quorum if you shut this host down.</strong>${wait}`;
+}
+
+/**
  * Says why the host accepts no VMs, and offers the next step.
  * @param {{node: Schema<"Node">}} props
  */
@@ -101,7 +117,7 @@ function Maintenance({ node }) {
     <${Button} small needs="NodeService/UncordonNode" onClick=${() => openDialog(UncordonDialog, { node })}>Uncordon<//>`;
   const meaning =
     node.state === "drained"
-      ? "No VM runs here, so you can shut the host down."
+      ? html`<${ShutdownAdvice} name=${node.name} isOff=${node.silent_since_ms > 0} />`
       : "The host accepts no new VMs and starts none. Running VMs keep running.";
   return html`<${Notice} tone="warn" title=${`${node.name} is ${node.state}`} actions=${actions}><p>${meaning}</p>${reason}<//>`;
 }

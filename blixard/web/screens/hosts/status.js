@@ -3,11 +3,12 @@ import { useCall } from "../../api/hooks.js";
 import { Badge, Meter, None, State } from "../../components/index.js";
 import { bytes, mib, percent } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { useChanges, useCluster } from "../../store/cluster.js";
+import { useChanges, useCluster, useNodes } from "../../store/cluster.js";
 
 /** Returns the cluster's members, which have what a node's record lacks: the role, the clock and the paths. */
 export function useMembers() {
-  const refresh = `${useChanges("members")} ${useCluster()?.leader}`;
+  const outages = [...useNodes().values()].map((node) => node.silent_since_ms);
+  const refresh = `${useChanges("members")} ${useCluster()?.leader} ${outages}`;
   return useCall("MemberService/ListMembers", {}, { every: 30_000, refresh }).data?.members ?? [];
 }
 
