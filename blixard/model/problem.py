@@ -23,6 +23,7 @@ class ProblemKind(StrEnum):
 
     NO_QUORUM = "no_quorum"
     NODE_UNREACHABLE = "node_unreachable"
+    NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"
     RELAY_UNREACHABLE = "relay_unreachable"
     QUORUM_AT_RISK = "quorum_at_risk"
@@ -33,6 +34,7 @@ class ProblemKind(StrEnum):
     NODE_MEMORY_LOW = "node_memory_low"
     NODE_CORDONED = "node_cordoned"
     POOL_UNAVAILABLE = "pool_unavailable"
+    POOL_UNSAFE_FOR_HA = "pool_unsafe_for_ha"
     POOL_SPACE_LOW = "pool_space_low"
     IMAGE_DAMAGED = "image_damaged"
     HA_DISARMED = "ha_disarmed"

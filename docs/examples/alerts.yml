@@ -2,6 +2,12 @@
 groups:
   - name: blixard
     rules:
+      # One alert for each problem that blixard status lists. The range bridges a change of leader.
+      - alert: BlixardProblem
+        expr: max by (job, kind, subject, severity, tenant) (max_over_time(blixard_cluster_problem{severity!="info"}[2m]))
+        for: 5m
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.kind }}. blixard status shows the remedy"
       - alert: BlixardNodeDown
         expr: up{job="blixard"} == 0
         for: 2m

@@ -208,6 +208,7 @@ NODE_ONLY_METHODS = {
     "OperationService/MeasureVm",
     "UsageService/GetLocalUsage",
     "UsageService/ListLocalUsage",
+    "ProblemService/GetNodeObservations",
     "OperationService/ProbeMigration",
 }
 """Methods that only nodes and joining hosts call, with keys that no client has."""

@@ -154,7 +154,7 @@ WITHOUT_A_MODULE = {
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
-        "GetLocalUsage ListLocalUsage ProbeMigration"
+        "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "

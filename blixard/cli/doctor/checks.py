@@ -76,6 +76,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_clock_skew,
         check_relays,
         check_paths,
+        check_problems,
         check_web_ui,
     )
     selected = witness_checks if facts.requirements.witness else checks

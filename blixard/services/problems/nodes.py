@@ -13,6 +13,7 @@ from blixard.services.problems.facts import Facts
 from blixard.services.problems.storage import describe_low_space
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
+from blixard.state.nodes.health import host_faults
 
 MEMORY_USED_MAX = 0.95
 _SYNC_CLOCK = "run 'timedatectl set-ntp true' or 'chronyc makestep'"
@@ -55,6 +56,20 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
                 remedy=facts.privileged(
                     f"check the power and the network of {name}, and run 'blixard doctor' there"
                 ),
+            )
+
+
+def unhealthy(facts: Facts) -> Iterator[Problem]:
+    """Report the reachable nodes whose hypervisor or data disk has a fault."""
+    for name in facts.state.health:
+        if (faults := host_faults(facts.state, name)) and not unreachable_since(facts.state, name):
+            yield _problem(
+                name,
+                ProblemKind.NODE_UNHEALTHY,
+                Severity.CRITICAL,
+                summary=f"node {name} is unhealthy, and gets no VMs",
+                detail="; ".join(fault.reason for fault in faults),
+                remedy=", and ".join(fault.remedy for fault in faults),
             )
 
 

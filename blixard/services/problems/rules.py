@@ -33,6 +33,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
 )
 """The rules whose findings and remedies hold without quorum."""
 _STATE_RULES: tuple[_Rule, ...] = (
+    nodes.unhealthy,
     nodes.low_disks,
     nodes.low_memory,
     nodes.cordoned,

@@ -6,14 +6,15 @@ from collections.abc import Iterator
 
 from msgspec import UNSET
 
-from blixard.model.pool import PoolRecord
+from blixard.model.ha import HaMode
+from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools import disks
+from blixard.state.pools import disks, fencing
 from blixard.state.replication.old_disks import disks_using_space
 
 FREE_SPACE_MIN = 0.1
@@ -33,11 +34,14 @@ def pools(facts: Facts) -> Iterator[Problem]:
         return
     in_use = {(vm.location.pool, vm.node) for vm in state.visible_vms()}
     in_use.update((volume.location.pool, volume.node) for volume in state.volumes.values())
+    ha_vms = (vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART)
+    ha_pools = {disk.location.pool for vm in ha_vms for disk in disks.disks_of(state, vm)}
     for pool in state.pools.values():
         if facts.tenants is None or any(map(pool.spec.admits, facts.tenants)):
             # The last report of an unreachable node says nothing about the pool's current state.
             nodes = [node for node in pool.reports if not unreachable_since(state, node)]
             yield from _unavailable(facts, pool, nodes, in_use)
+            yield from _unsafe(facts, pool, nodes, has_ha_vms=pool.spec.name in ha_pools)
             yield from _low_space(facts, pool, nodes)
 
 
@@ -60,6 +64,26 @@ def _unavailable(
         ),
         tenant=pool.spec.tenant,
     )
+
+
+def _unsafe(
+    facts: Facts, pool: PoolRecord, nodes: list[str], *, has_ha_vms: bool
+) -> Iterator[Problem]:
+    causes, remedies = {}, set()
+    for node in nodes:
+        if (verdict := fencing.verdict(pool, node)).fencing is PoolFencing.UNSAFE:
+            causes[node], _, remedy = verdict.reason.partition(": ")
+            remedies.add(remedy)
+    if causes:
+        yield Problem(
+            kind=ProblemKind.POOL_UNSAFE_FOR_HA,
+            subject=f"pool/{pool.spec.name}",
+            severity=Severity.WARNING if has_ha_vms else Severity.INFO,
+            summary=f"pool {pool.spec.name} is unsafe for automatic failover",
+            detail=join_reasons(causes),
+            remedy=facts.privileged("; ".join(sorted(remedies))),
+            tenant=pool.spec.tenant,
+        )
 
 
 def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Problem]:

@@ -2,6 +2,7 @@ import { href, navigate } from "../../app/router.js";
 import { Badge, Card, HostLink, Meter, None, State, Table, toneOf } from "../../components/index.js";
 import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { hostState } from "../hosts/status.js";
 import { useCluster } from "../../store/cluster.js";
 
 /** @typedef {Schema<"Node">} Node */
@@ -52,7 +53,7 @@ export function Hosts({ vms, nodes, usage }) {
     {
       id: "state",
       label: "State",
-      cell: (node) => html`<${State} value=${node.silent_since_ms ? "unreachable" : node.state} />`,
+      cell: (node) => html`<${State} value=${hostState(node)} />`,
     },
     meterColumn("CPU", (sample) => sample.cpu_percent / 100, true),
     meterColumn("Memory", (sample) => sample.memory_used_bytes / sample.memory_total_bytes),

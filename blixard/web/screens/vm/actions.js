@@ -2,6 +2,7 @@
 
 import { href } from "../../app/router.js";
 import { openDialog } from "../../components/index.js";
+import { snapshot } from "../../store/cluster.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
 
@@ -18,6 +19,9 @@ export function isOff({ state }) {
  * @param {VmRow} vm
  */
 function canFailOver(vm) {
+  // A failover also finishes a deletion that waits for an unreachable host.
+  const isHostLost = vm.state === "unknown" || Boolean(snapshot.value.nodes.get(vm.node)?.silent_since_ms);
+  if (vm.on_shared_pool && isHostLost) return true;
   return Boolean(vm.replication) && (vm.state === "unknown" || vm.state === "failed" || Boolean(vm.disk_damage));
 }
 
@@ -31,7 +35,7 @@ export function actionsOf(vm) {
   /** @type {(label: string, icon: string, needs: Method, dialog: typeof StartDialog, danger?: boolean) => MenuAction} */
   const opens = (label, icon, needs, dialog, danger) => ({
     ...{ label, icon, needs, danger },
-    disabled: state === "deleting",
+    disabled: state === "deleting" && dialog !== FailoverDialog,
     onSelect: () => openDialog(dialog, { vm }),
   });
   /** @type {(label: string, icon: string, needs: Method, target: string) => MenuAction} */

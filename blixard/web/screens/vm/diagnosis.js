@@ -24,9 +24,10 @@ function paragraph(message, ...sentences) {
 
 /**
  * @param {Schema<"Vm">} vm
+ * @param {boolean} onSharedPool
  * @returns {Finding}
  */
-function unreachableHost({ node, status: { message, ha, protection } }) {
+function unreachableHost({ node, status: { message, ha, protection } }, onSharedPool) {
   const title = `The host ${node} is unreachable`;
   if (ha?.state === "failing_over") {
     return {
@@ -35,7 +36,9 @@ function unreachableHost({ node, status: { message, ha, protection } }) {
       text: paragraph(message, "The VM fails over automatically as soon as the host is fenced."),
     };
   }
-  const advice = protection?.taken_at_ms
+  const advice = onSharedPool
+    ? "The VM is on a shared pool. If the host is powered off, you can fail the VM over, and it keeps its disks there."
+    : protection?.taken_at_ms
     ? "If the host is powered off, you can fail the VM over to its replica."
     : "The VM has no replica. Wait for the host to return, or restore a backup.";
   return {
@@ -75,14 +78,17 @@ function stopped({ node, power, status: { message } }, host) {
 /**
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host
+ * @param {boolean} onSharedPool
  * @returns {Finding | null}
  */
-function explainState(vm, host) {
+function explainState(vm, host, onSharedPool) {
   const { state, message, streaming } = vm.status;
   const text = paragraph(message);
   switch (state) {
     case "unknown":
-      return unreachableHost(vm);
+      return unreachableHost(vm, onSharedPool);
+    case "deleting":
+      return { tone: "info", title: "The VM is being deleted", text, remedies: ["failover"] };
     case "stopped":
       return stopped(vm, host);
     case "failed":
@@ -125,14 +131,15 @@ function pendingChanges({ spec, status }) {
  * Returns the findings about a VM, the most important first.
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host Undefined for a user who cannot see hosts.
+ * @param {boolean} onSharedPool
  * @returns {Finding[]}
  */
-export function diagnose(vm, host) {
+export function diagnose(vm, host, onSharedPool) {
   const { disk_damage, reboot_required, protection, ha, state } = vm.status;
   const reachable = state !== "unknown";
   /** @type {(Finding | false | "" | null | undefined)[]} */
   const findings = [
-    explainState(vm, host),
+    explainState(vm, host, onSharedPool),
     disk_damage && { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] },
     vm.reverting_to && { tone: "info", title: `The VM is being reverted to the snapshot ${vm.reverting_to}`, text: "" },
     reboot_required && {

@@ -82,12 +82,13 @@ export function MigrateDialog({ vm: { name, node, state }, onClose }) {
 }
 
 /** @param {ReplyOf<"VmService/RecoverVm">} reply */
-function failoverPlan({ recovery }) {
+function failoverPlan({ vm, recovery }) {
   if (!recovery) return html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`;
   const { source, target, copy_at_ms, off_since, from_pool, starts, notes } = recovery;
+  const withoutStart = vm?.status.state === "deleting" ? `${target} deletes the VM` : "The VM stays stopped";
   const facts = [
     ["Route", `${source} → ${target}`],
-    ["Replica taken", html`<${Time} ms=${copy_at_ms} />`],
+    !from_pool && ["Replica taken", html`<${Time} ms=${copy_at_ms} />`],
     [
       "Data loss",
       from_pool
@@ -96,18 +97,21 @@ function failoverPlan({ recovery }) {
           ? "None: the guest has been off since then"
           : "Everything that the guest wrote after that time",
     ],
-    ["Afterwards", starts ? `The guest boots on ${target}` : "The VM stays stopped"],
+    ["Afterwards", starts ? `The guest boots on ${target}` : withoutStart],
   ];
   return html`<${Facts} items=${facts} /><${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />`;
 }
 
 /** @param {VmDialogProps} props */
-export function FailoverDialog({ vm: { name, node, state }, onClose }) {
+export function FailoverDialog({ vm: { name, node, state, on_shared_pool }, onClose }) {
   const [target, setTarget] = useState("");
   const [hostIsOff, setHostIsOff] = useState(false);
   const [force, setForce] = useState(false);
   const replicas = useCall("VmService/GetVmStatus", { name }).data?.vm?.status.protection?.copies ?? [];
-  const options = [{ value: "", label: "The newest replica" }, ...replicas.map((replica) => replica.node)];
+  const otherHosts = [...useNodes().keys()].filter((host) => host !== node).sort();
+  const options = on_shared_pool
+    ? [{ value: "", label: "Automatic" }, ...otherHosts]
+    : [{ value: "", label: "The newest replica" }, ...replicas.map((replica) => replica.node)];
   return html`
     <${ChangeDialog}
       kind="vm.failover"
@@ -121,9 +125,9 @@ export function FailoverDialog({ vm: { name, node, state }, onClose }) {
       success="${name} has failed over"
       onClose=${onClose}
     >
-      <${SelectField} label="Replica" name="node" options=${options} value=${target} onChange=${setTarget} />
+      <${SelectField} label=${on_shared_pool ? "Host" : "Replica"} name="node" options=${options} value=${target} onChange=${setTarget} />
       ${
-        state === "unknown" &&
+        (state === "unknown" || state === "deleting") &&
         html`
           <${Checkbox}
             label="I have made sure that ${node} is powered off"

@@ -151,6 +151,16 @@ export function Replication({ vm, row, allows }) {
   const configure = (/** @type {string} */ label) =>
     allows("VmService/UpdateVm") &&
     html`<${Button} icon="edit" onClick=${() => openDialog(ReplicationDialog, { vm })}>${label}<//>`;
+  if (row.on_shared_pool) {
+    return html`
+      <${Card}>
+        <${Empty} icon="replica" title="${row.name} needs no replica">
+          The VM is on the shared pool ${vm.status.pool}, so it can fail over to another host of that pool.
+        <//>
+      <//>
+      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} /><//>
+    `;
+  }
   if (copies === 0) {
     return html`
       <${Card}>

@@ -80,7 +80,7 @@ function Actions({ row, allows }) {
 /** @param {TabProps} props */
 function Findings({ vm, row, allows }) {
   const actions = actionsOf(row);
-  return diagnose(vm, useNodes().get(vm.node)).map(({ tone, title, text, remedies = [] }) => {
+  return diagnose(vm, useNodes().get(vm.node), row.on_shared_pool).map(({ tone, title, text, remedies = [] }) => {
     const buttons = remedies
       .map((name) => actions[name])
       .filter((action) => offered(action, allows))

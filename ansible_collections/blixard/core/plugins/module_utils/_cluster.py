@@ -56,8 +56,20 @@ _PLATFORM = "ClusterService/GetPlatform"
 
 
 def info(client: Client, params: dict) -> dict:
-    """Return the cluster's status, members and settings."""
-    status = client.call("ClusterService/GetClusterStatus", {})
+    """Return the cluster's status, problems, members and settings.
+
+    :raises ApiError: without quorum, with the problems in `partial`.
+    """
+    try:
+        status = client.call("ClusterService/GetClusterStatus", {})
+    except ApiError as error:
+        if error.code not in ("unavailable", "deadline_exceeded"):
+            raise
+        try:
+            partial = _problems(client)
+        except ApiError:
+            raise error from None
+        raise error.with_partial(partial)
     members = client.call(MEMBERS, {})
     platform = client.call(_PLATFORM, {})
     nodes = status["nodes"]
@@ -70,9 +82,25 @@ def info(client: Client, params: dict) -> dict:
             can_miss=spare_voters(members["members"]),
             versions=sorted({node["version"] for node in nodes}),
         ),
+        **_problems(client),
         **{group: _as_options(rules, client.call(rules.read, {})["rules"]) for group, rules in RULES.items()},
         "platform": {key: platform[key] for key in ("current", "newest")},
         "msg": f"{format_count(len(nodes), 'node')}, {format_count(status['vms'], 'VM')}, leader {status['leader']}",
+    }
+
+
+def _problems(client: Client) -> dict:
+    """Return the result's keys for problems. They are null if the daemon is too old or a policy forbids the call."""
+    try:
+        reply = client.call("ProblemService/ListProblems", {})
+    except ApiError as error:
+        if error.code not in ("unsupported", "not_found", "permission_denied"):
+            raise
+        reply = {}
+    return {
+        "problems": reply.get("problems"),
+        "omitted_problems": reply.get("omitted"),
+        "fault_tolerance": reply.get("fault_tolerance"),
     }
 
 

@@ -11,7 +11,8 @@ module: blixard_cluster_info
 short_description: Show the status and settings of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Returns the leader, members, versions, totals and cluster-wide settings.
+  - Returns the leader, members, versions, totals, problems and cluster-wide settings.
+  - Without quorum, the task fails, and its result still has RV(problems).
 attributes:
   check_mode:
     support: full
@@ -38,6 +39,11 @@ EXAMPLES = r"""
 - name: Check that all nodes run the same version
   ansible.builtin.assert:
     that: status.cluster.versions | length == 1
+
+- name: Show what to do about each critical problem
+  ansible.builtin.debug:
+    msg: "{{ item.summary }}: {{ item.remedy }}"
+  loop: "{{ status.problems | selectattr('severity', '==', 'critical') }}"
 """
 
 RETURN = r"""
@@ -63,7 +69,7 @@ cluster:
       description: Feature level that all members support.
       type: int
     can_miss:
-      description: Number of additional voters that can fail before the cluster loses quorum.
+      description: Number of additional voters whose daemons can stop before the cluster loses quorum. RV(fault_tolerance) also considers relays.
       type: int
     applied_index:
       description: Position in the replicated log.
@@ -104,6 +110,59 @@ cluster:
     ca_sha256:
       description: Fingerprint of the cluster's CA.
       type: str
+problems:
+  description:
+    - The problems that C(blixard status) lists, the most severe first. A token with tenants gets only the problems that concern them.
+    - Null if the daemon is older than 0.14.0, or if a policy forbids listing problems.
+  type: list
+  elements: dict
+  returned: success, and without quorum
+  version_added: "0.14.0"
+  contains:
+    kind:
+      description: The kind of problem. Together with the subject, it identifies the problem.
+      type: str
+      sample: pool_unavailable
+    subject:
+      description: V(cluster), or the type and name of a resource.
+      type: str
+      sample: pool/nas
+    severity:
+      description: V(critical), V(warning) or V(info).
+      type: str
+    summary:
+      description: What is wrong.
+      type: str
+    detail:
+      description: The cause, if it is known.
+      type: str
+    remedy:
+      description: What to do.
+      type: str
+    node:
+      description: The node that has the subject, if there is exactly one.
+      type: str
+    tenant:
+      description: The tenant that owns the subject. Empty for a part of the cluster itself.
+      type: str
+omitted_problems:
+  description: The number of problems beyond the first 100 of each kind, by kind.
+  type: dict
+  returned: success, and without quorum
+  version_added: "0.14.0"
+fault_tolerance:
+  description: Which failures the quorum survives. Null with etcd, and if RV(problems) is null.
+  type: dict
+  returned: success
+  version_added: "0.14.0"
+  contains:
+    spare_hosts:
+      description: Number of additional hosts of voters or relays that can fail in the worst case.
+      type: int
+    critical_nodes:
+      description: The nodes without whose host the cluster has no quorum.
+      type: list
+      elements: str
 placement:
   description: The placement rules, with the keys of O(blixard.core.blixard_cluster#module:placement).
   type: dict
