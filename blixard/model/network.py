@@ -100,3 +100,4 @@ class Network(Value, frozen=True):
     kind: NetworkKind = NetworkKind.VXLAN
     vni: int = 0
     vms: int = 0
+    revision: int = 0

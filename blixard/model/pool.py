@@ -179,6 +179,7 @@ class Pool(Value, frozen=True):
     nodes: tuple[PoolNode, ...] = ()
     disks: int = 0
     used_mib: dict[str, int] = {}
+    revision: int = 0
 
 
 class DiskLocation(Value, frozen=True):

@@ -152,6 +152,7 @@ class BackupSchedule(Value, frozen=True):
     author: str = ""
     next_at_ms: int = 0
     vms: tuple[ScheduledVm, ...] = ()
+    revision: int = 0
 
 
 class PutSchedule(Value, frozen=True, tag="put_schedule"):

@@ -60,3 +60,4 @@ class SecurityGroup(Value, frozen=True):
     spec: SecurityGroupSpec = SecurityGroupSpec()
     tenant: str = ""
     vms: int = 0
+    revision: int = 0

@@ -19,14 +19,20 @@ class PoolCalls(Calls):
         fields: Iterable[str] = (),
         create_only: bool = False,
         dry_run: bool = False,
+        expect_revision: int = 0,
     ) -> r.PoolReply:
         """Create or change a storage pool.
 
         :param fields: the fields of `spec` to apply. By default, all fields apply.
         :param create_only: fail with ALREADY_EXISTS if the pool exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetPoolRequest(
-            spec=spec, update_mask=tuple(fields), create_only=create_only, dry_run=dry_run
+            spec=spec,
+            update_mask=tuple(fields),
+            create_only=create_only,
+            dry_run=dry_run,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.PoolReply)
 

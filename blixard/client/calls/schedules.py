@@ -22,13 +22,20 @@ class ScheduleCalls(Calls):
         update_mask: Sequence[str] = (),
         tenant: str = "",
         dry_run: bool = False,
+        expect_revision: int = 0,
     ) -> r.BackupScheduleReply:
         """Create a backup schedule, or update the schedule of that name.
 
         An update changes the fields in `update_mask`, or all fields if it is empty.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetBackupScheduleRequest(
-            spec=spec, update_mask=tuple(update_mask), tenant=tenant, dry_run=dry_run
+            spec=spec,
+            update_mask=tuple(update_mask),
+            tenant=tenant,
+            dry_run=dry_run,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.BackupScheduleReply)
 

@@ -20,11 +20,13 @@ class SecurityGroupCalls(Calls):
         tenant: str = "",
         create_only: bool = False,
         dry_run: bool = False,
+        expect_revision: int = 0,
     ) -> r.SecurityGroupReply:
         """Create or change a security group.
 
         :param fields: the fields of `spec` to apply. By default, all fields apply.
         :param create_only: fail with ALREADY_EXISTS if the group exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetSecurityGroupRequest(
             spec=spec,
@@ -32,6 +34,7 @@ class SecurityGroupCalls(Calls):
             tenant=tenant,
             create_only=create_only,
             dry_run=dry_run,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.SecurityGroupReply)
 

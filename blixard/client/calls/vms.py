@@ -42,12 +42,15 @@ class VmCalls(Calls):
         new_tenant: str = "",
         platform: PlatformWish | None = None,
         home: str = "",
+        expect_revision: int = 0,
     ) -> Vm:
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
         `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline
         to use from the next start; None keeps the baseline. `home` sets the home node, to which
         `return_vms` migrates the VM back. '*' removes the home node, and '' leaves it unchanged.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -55,6 +58,7 @@ class VmCalls(Calls):
             new_tenant=new_tenant,
             platform=platform,
             home=home,
+            expect_revision=expect_revision,
         )
         return vm_of(await self._unary(request, r.VmReply))
 
@@ -73,6 +77,7 @@ class VmCalls(Calls):
         tenant: str = "",
         new_tenant: str = "",
         from_snapshot: str = "",
+        expect_revision: int = 0,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -80,6 +85,8 @@ class VmCalls(Calls):
         the VM of that name, or from that VM's snapshot `from_snapshot`. `new_name` renames the VM.
         `on_node` places a new VM on that node. It also sets the home node of a new or existing VM.
         `new_tenant` transfers the VM to that tenant.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -94,6 +101,7 @@ class VmCalls(Calls):
             on_node=on_node,
             tenant=tenant,
             new_tenant=new_tenant,
+            expect_revision=expect_revision,
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)

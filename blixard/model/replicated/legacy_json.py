@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"expect_revision":0}',
     b',"pool":""}',
     b',"newest_first":false,"limit":0}',
     b',"native_tls":""}',

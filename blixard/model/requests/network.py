@@ -16,6 +16,7 @@ class SetNetworkRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeleteNetworkRequest(Value, frozen=True):

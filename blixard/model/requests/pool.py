@@ -16,6 +16,7 @@ class SetPoolRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeletePoolRequest(Value, frozen=True):

@@ -18,6 +18,7 @@ class SetBackupScheduleRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     tenant: str = ""
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class GetBackupScheduleRequest(Value, frozen=True):

@@ -17,6 +17,7 @@ class SetSecurityGroupRequest(Value, frozen=True):
     tenant: str = ""
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeleteSecurityGroupRequest(Value, frozen=True):

@@ -38,6 +38,7 @@ class UpdateVmRequest(Value, frozen=True):
     new_tenant: str = ""
     platform: PlatformWish | None = None
     home: str = ""
+    expect_revision: int = 0
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -67,6 +68,7 @@ class ApplyVmRequest(Value, frozen=True):
     on_node: str = ""
     new_tenant: str = ""
     from_snapshot: str = ""
+    expect_revision: int = 0
 
 
 class ApplyVmReply(Value, frozen=True):

@@ -274,6 +274,7 @@ def _schedule_view(state: ClusterState, record: ScheduleRecord, now_ms: int) -> 
     return BackupSchedule(
         spec=record.spec,
         tenant=record.tenant,
+        revision=record.revision,
         author="" if author is None else author.describe(),
         next_at_ms=0 if record.spec.paused else next_scheduled_ms(record, now_ms, zone),
         vms=tuple(sorted(schedule_statuses(state, record, now_ms, zone), key=lambda vm: vm.name)),

@@ -28,6 +28,7 @@ from blixard.services.base.generated_values import with_generated_values
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
+from blixard.services.base.revisions import check_revision
 from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
@@ -136,6 +137,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
             if (earlier_outcome := self.stored_outcome()) is not None:
                 return earlier_outcome
             self.reauthorize()
+            check_revision(self.call.request, self.node_ctx.state)
             decision = self.node_ctx.pending_placements.decide_with_pending(
                 decide, self.node_ctx.state
             )
@@ -156,6 +158,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         :returns: the resulting state, with the resources of all tenants.
         :raises BlixardError: the reason a command would be rejected.
         """
+        check_revision(self.call.request, self.node_ctx.state)
         state = initial = self.node_ctx.state_machine.state
         for body in bodies:
             if body is not None:

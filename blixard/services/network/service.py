@@ -114,7 +114,13 @@ def _vm_counts(state: ClusterState) -> Counter[str]:
 
 def _view(record: NetworkRecord, vm_counts: Counter[str]) -> Network:
     spec = record.spec
-    return Network(spec=spec, kind=spec.kind, vni=record.vni, vms=vm_counts[spec.name])
+    return Network(
+        spec=spec,
+        kind=spec.kind,
+        vni=record.vni,
+        vms=vm_counts[spec.name],
+        revision=record.revision,
+    )
 
 
 def _diff(old: NetworkRecord | None, new: NetworkSpec | None) -> bytes:

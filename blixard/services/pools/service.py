@@ -166,6 +166,7 @@ def _view(ctx: CallContext, state: ClusterState, pool: PoolRecord) -> Pool:
         nodes=tuple(_nodes(state, pool)),
         disks=len(stored),
         used_mib=dict(sorted(used_mib.items())),
+        revision=pool.revision,
     )
 
 

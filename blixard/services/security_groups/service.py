@@ -110,7 +110,12 @@ def _vm_counts(state: ClusterState) -> Counter[str]:
 
 
 def _view(record: SecurityGroupRecord, vm_counts: Counter[str]) -> SecurityGroup:
-    return SecurityGroup(spec=record.spec, tenant=record.tenant, vms=vm_counts[record.spec.name])
+    return SecurityGroup(
+        spec=record.spec,
+        tenant=record.tenant,
+        vms=vm_counts[record.spec.name],
+        revision=record.revision,
+    )
 
 
 def _diff(old: SecurityGroupSpec | None, new: SecurityGroupSpec | None) -> bytes:

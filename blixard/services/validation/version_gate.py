@@ -18,6 +18,7 @@ from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
+from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
@@ -33,6 +34,7 @@ _FIELD_LEVELS = {
     "drop_labels": c.INTEGRITY_LEVEL,
     "witness": c.HA_LEVEL,
     "pool": c.POOLS_LEVEL,
+    "expect_revision": REVISIONS_LEVEL,
 }
 _SPEC_FIELD_LEVELS = {
     "autostart": c.AUTOSTART_LEVEL,

@@ -40,3 +40,14 @@ export function diffLines(before, after) {
   }
   return result;
 }
+
+/**
+ * Returns JSON in which the order of keys does not matter.
+ * @param {unknown} value
+ */
+export function canonical(value) {
+  return JSON.stringify(value, (_key, item) => {
+    if (typeof item !== "object" || item === null || Array.isArray(item)) return item;
+    return Object.fromEntries(Object.entries(item).sort(([a], [b]) => (a < b ? -1 : 1)));
+  });
+}

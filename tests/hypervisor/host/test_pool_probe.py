@@ -10,13 +10,13 @@ from pathlib import Path
 from threading import Barrier
 
 import pytest
-from tests.support.waiting import wait_until
 
 from blixard.hypervisor.host import locks, pools
 from blixard.hypervisor.host.mounts import parse_mount, read_mount
 from blixard.model.pool import PoolMount, PoolSpec
 from tests.support.storage.fuse_mount import fuse_mount, needs_fuse
 from tests.support.storage.pools import NFS4
+from tests.support.waiting import wait_until
 
 MOUNTINFO = """\
 4 1 0:30 / /mnt/nas rw shared:1 - autofs systemd-1 rw,fd=5

@@ -17,7 +17,7 @@ from blixard.schema.methods import METHODS
 
 NEWER_FIELDS = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
 NEWER_FIELDS |= {"new_tenant", "delegated", "platform", "home", "given"}
-NEWER_FIELDS |= {"from_snapshot", "directory"}
+NEWER_FIELDS |= {"from_snapshot", "directory", "expect_revision"}
 NEWER_FIELDS |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}
 NEWER_FIELDS_BY_REQUEST = {
@@ -33,14 +33,14 @@ NEWER_FIELDS_BY_REQUEST = {
     r.MeasureVmRequest: {"probe_target"},
     r.RestoreVmDiskRequest: set[str](),
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},
-    r.SetBackupScheduleRequest: set[str](),
+    r.SetBackupScheduleRequest: {"expect_revision"},
     r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
     r.CreateSignInLinkRequest: set[str](),
     r.ApplyVolumeRequest: {"tenant", "pool"},
     r.CreateVolumeRequest: {"tenant", "pool"},
     r.ListSecurityGroupsRequest: set[str](),
-    r.SetSecurityGroupRequest: set[str](),
+    r.SetSecurityGroupRequest: {"expect_revision"},
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
-from tests.support.waiting import until
 
 from blixard.hypervisor.host import locks
 from blixard.model.ha import HaMode
@@ -20,6 +19,7 @@ from blixard.state.pools.failover import arming_blocker, fencing_blocker
 from tests.reconcile.pools.test_hosts import IDS, fail_over, hosts
 from tests.support.clusters.in_process_hosts import Hosts
 from tests.support.storage.pools import NFS3, NFS4
+from tests.support.waiting import until
 
 __all__ = ["hosts"]
 

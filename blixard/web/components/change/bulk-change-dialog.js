@@ -2,6 +2,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { callToEnd } from "../../api/client.js";
 import { asApiError } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
+import { Edit, senderFor } from "../../api/revisions.js";
 import { capitalize, count, number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { sleep } from "../../lib/timing.js";
@@ -16,7 +17,8 @@ import { ChangeSection, Equivalents } from "./preview.js";
 import { dryRunCall, TYPING_PAUSE_MS } from "./use-change.js";
 
 /** @import { AnyReply, ApiCall } from "./use-change.js" */
-/** @typedef {ApiCall & {name: string, dryRun: true | ApiCall}} BulkItem */
+/** @import { Revision } from "../../api/revisions.js" */
+/** @typedef {ApiCall & {name: string, dryRun: true | ApiCall, base?: Revision}} BulkItem */
 /** @typedef {{status: "planned" | "unchanged" | "refused" | "done" | "failed", text: string}} Outcome */
 
 /** Leaves some of the browser's six connections for the rest of the page. */
@@ -77,8 +79,9 @@ async function plan(item, describe) {
  * @param {string} doneText
  * @returns {Promise<Outcome>}
  */
-function apply({ method, request }, doneText) {
-  return callToEnd(method, request).then(
+function apply({ method, request, base }, doneText) {
+  const send = senderFor(base && new Edit(base));
+  return send(method, request).then(
     () => ({ status: "done", text: doneText }),
     (error) => ({ status: "failed", text: errorText(asApiError(error)) }),
   );

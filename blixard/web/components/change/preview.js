@@ -1,7 +1,9 @@
 import { useEffect, useState } from "preact/hooks";
+import { EditConflict } from "../../api/revisions.js";
+import { toYaml } from "../../equivalents/yaml.js";
 import { html } from "../../lib/html.js";
 import { Button } from "../buttons.js";
-import { CopyBlock } from "../code.js";
+import { CopyBlock, Diff } from "../code.js";
 import { errorText, Notice } from "../feedback.js";
 import { errorsShownAtFields } from "../fields.js";
 import { Progress } from "../status.js";
@@ -32,12 +34,28 @@ function ErrorNotice({ title, error, actions }) {
   return html`<${Notice} tone="danger" title=${title} actions=${actions}>${text}<//>`;
 }
 
+/** @param {{conflict: EditConflict, onContinue: () => void}} props */
+function ConflictNotice({ conflict, onContinue }) {
+  return html`
+    <${ChangeSection} title="Conflict">
+      <${Notice} tone="danger" title="Changed by somebody else">
+        Your input is not saved, because it would replace the change below. To keep that change, add it to the form.
+      <//>
+      <${Diff} before=${`${toYaml(conflict.before)}\n`} after=${`${toYaml(conflict.after)}\n`} />
+      <div><${Button} small onClick=${onContinue}>Plan with my input<//></div>
+    <//>
+  `;
+}
+
 /**
  * Shows what a change will do, and its progress or error.
  * @param {{change: Change}} props
  */
 export function ChangePlan({ change }) {
-  const { options, dryRun, failure, progress } = change;
+  const { options, dryRun, failure, progress, error } = change;
+  if (error instanceof EditConflict) {
+    return html`<${ConflictNotice} conflict=${error} onContinue=${() => change.acknowledge(error)} />`;
+  }
   const { summary, request, plan } = options;
   const retry = dryRun.error?.transient && html`<${Button} small onClick=${dryRun.retry}>Try again<//>`;
   return html`

@@ -1,13 +1,14 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { callToEnd } from "../../api/client.js";
 import { asApiError } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
 import { newRequestId } from "../../api/request-id.js";
+import { Edit, senderFor } from "../../api/revisions.js";
 import { href } from "../../app/router.js";
 import { sleep } from "../../lib/timing.js";
 import { toast } from "../toast.js";
 
 /** @import { ApiError } from "../../api/errors.js" */
+/** @import { EditConflict, Revision } from "../../api/revisions.js" */
 
 /** @typedef {{method: Method, request: object, context?: Record<string, unknown>}} ApiCall */
 /** @typedef {{value?: number, max?: number, text?: string}} ProgressReport */
@@ -19,6 +20,7 @@ import { toast } from "../toast.js";
  * @property {string} kind a stable name such as "vm.stop". A test runs the Ansible task of each kind
  * @property {Method} method
  * @property {object | null} request null while the form is incomplete
+ * @property {Revision} [base] the resource that the form edits. Only the first value is used
  * @property {boolean | ApiCall | null} [dryRun] true previews the request itself; otherwise the call that previews it
  * @property {(reply: AnyReply) => Children} [plan] shows the reply of the dry run, instead of `Plan`
  * @property {Children} [summary] says what will happen. It is shown above the plan
@@ -46,8 +48,9 @@ export function dryRunCall({ method, request, dryRun }) {
 /**
  * Repeats a dry run whenever its request changes. The previous reply stays visible in the meantime.
  * @param {ApiCall | null} preview
+ * @param {Edit["send"]} send
  */
-function useDryRun(preview) {
+function useDryRun(preview, send) {
   const [attempt, setAttempt] = useState(0);
   const [result, setResult] = useState(/** @type {{key?: string, reply?: AnyReply, error?: ApiError}} */ ({}));
   const key = preview ? JSON.stringify([preview, attempt]) : undefined;
@@ -60,7 +63,7 @@ function useDryRun(preview) {
     const controller = new AbortController();
     const { signal } = controller;
     sleep(delay, signal)
-      .then(() => callToEnd(preview.method, preview.request, { signal }))
+      .then(() => send(preview.method, preview.request, { signal }))
       .then(
         (reply) => signal.aborted || setResult({ key, reply }),
         (error) => signal.aborted || setResult({ key, error: asApiError(error) }),
@@ -98,7 +101,9 @@ function announce(success, reply) {
  */
 export function useChange(options) {
   const { method, request, run, success, onDone } = options;
-  const dryRun = useDryRun(dryRunCall(options));
+  const [edit] = useState(() => options.base && new Edit(options.base));
+  const send = senderFor(edit);
+  const dryRun = useDryRun(dryRunCall(options), send);
   const key = JSON.stringify([method, request]);
   const [busy, setBusy] = useState(false);
   const [progress, setProgress] = useState(/** @type {ProgressReport | null} */ (null));
@@ -121,7 +126,7 @@ export function useChange(options) {
     setFailure(null);
     let reply;
     try {
-      reply = await (run ? run({ signal, requestId, report: setProgress }) : callToEnd(method, request, { requestId }));
+      reply = await (run ? run({ signal, requestId, report: setProgress }) : send(method, request, { requestId }));
     } catch (thrown) {
       const error = asApiError(thrown);
       // A plain call goes on after its dialog has been closed, and its failure must not go unnoticed.
@@ -138,8 +143,16 @@ export function useChange(options) {
     reloadAll();
   };
 
+  /** @param {EditConflict} conflict */
+  const acknowledge = (conflict) => {
+    edit?.acknowledge(conflict);
+    setFailure(null);
+    dryRun.retry();
+  };
+
   return {
     options,
+    acknowledge,
     dryRun,
     submit,
     ready,

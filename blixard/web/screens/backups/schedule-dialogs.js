@@ -109,7 +109,7 @@ export function ScheduleDialog({ schedule, onClose }) {
     ? { kind: "schedule.edit", title: `Edit the schedule ${form.name}`, confirm: "Save" }
     : { kind: "schedule.create", title: "Create a backup schedule", confirm: "Create", context: { is_new: true } };
   return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${form.name && !labelError ? request : null} dryRun
-    plan=${schedulePlan} success=${`Saved the schedule ${form.name}`} onClose=${onClose}>
+    base=${schedule} plan=${schedulePlan} success=${`Saved the schedule ${form.name}`} onClose=${onClose}>
     ${
       !schedule &&
       html`<div class="form-row">

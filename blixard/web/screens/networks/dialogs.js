@@ -27,8 +27,9 @@ function requestFor(spec, old) {
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
-/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a network. */
-export function NetworkDialog({ old, onClose }) {
+/** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a network. */
+export function NetworkDialog({ base, onClose }) {
+  const old = base?.spec;
   const [values, setValues] = useState(old ?? BLANK);
   const [kind, setKind] = useState(values.bridge ? "bridge" : "vxlan");
   const [nodes, setNodes] = useState(values.nodes.join(", "));
@@ -56,7 +57,7 @@ export function NetworkDialog({ old, onClose }) {
     </div>`;
   return html`<${ChangeDialog} kind="network.set" title=${old ? `Edit ${old.name}` : "Create a network"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${isComplete ? requestFor(spec, old) : null}
-    success=${`${old ? "Changed" : "Created"} the network ${spec.name}`} onClose=${onClose}>
+    base=${base} success=${`${old ? "Changed" : "Created"} the network ${spec.name}`} onClose=${onClose}>
     ${!old && html`<${TextField} label="Name" ...${bind("name")} required />`}
     <${Segmented} label="Kind" name="kind" options=${KINDS} value=${kind} onChange=${setKind} />
     ${isBridge ? bridgeFields : vxlanFields}

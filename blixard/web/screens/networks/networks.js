@@ -48,9 +48,14 @@ const COLUMNS = [
     label: "Actions",
     hideLabel: true,
     align: "end",
-    cell: ({ spec }) =>
+    cell: ({ spec, revision }) =>
       html`<${Menu} iconOnly label=${`Actions for ${spec.name}`} items=${[
-        { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(NetworkDialog, { old: spec }) },
+        {
+          label: "Edit",
+          icon: "edit",
+          needs: SET,
+          onSelect: () => openDialog(NetworkDialog, { base: { spec, revision } }),
+        },
         {
           label: "Delete",
           icon: "delete",

@@ -34,8 +34,9 @@ function requestFor(spec, old) {
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
-/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a pool. */
-export function PoolDialog({ old, onClose }) {
+/** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a pool. */
+export function PoolDialog({ base, onClose }) {
+  const old = base?.spec;
   const [values, setValues] = useState(old ?? BLANK);
   const [nodes, setNodes] = useState(values.nodes.join(", "));
   const sizes = Object.entries(values.quotas_mib).map(([tenant, mib]) => `${tenant}=${Number(mib) / 1024}`);
@@ -55,7 +56,7 @@ export function PoolDialog({ old, onClose }) {
     <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />`;
   return html`<${ChangeDialog} kind="pool.set" title=${old ? `Edit ${old.name}` : "Create a pool"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${spec?.name && spec.path ? requestFor(spec, old) : null}
-    success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
+    base=${base} success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
     ${!old && identity}
     <div class="form-row">
       <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />

@@ -57,8 +57,9 @@ function RuleRows({ direction, rules, onChange }) {
   return html`<${Rows} noun="${direction} rule" items=${rules} blank=${BLANK_RULE} onChange=${onChange}>${fields}<//>`;
 }
 
-/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a group. */
-export function SecurityGroupDialog({ old, onClose }) {
+/** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a group. */
+export function SecurityGroupDialog({ base, onClose }) {
+  const old = base?.spec;
   const [spec, setSpec] = useState(old ?? BLANK);
   const [tenant, setTenant] = useState("");
   /** @param {keyof Spec} field */
@@ -69,7 +70,7 @@ export function SecurityGroupDialog({ old, onClose }) {
   </div>`;
   return html`<${ChangeDialog} kind="security-group.set" title=${old ? `Edit ${old.name}` : "Create a security group"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${requestFor(spec, tenant, old)}
-    success=${`${old ? "Changed" : "Created"} the security group ${spec.name}`} onClose=${onClose}>
+    base=${base} success=${`${old ? "Changed" : "Created"} the security group ${spec.name}`} onClose=${onClose}>
     ${!old && identity}
     <${TextField} label="Description" name="spec.description" value=${spec.description} onChange=${setter("description")} />
     <p class="small muted">A VM accepts only the connections that an ingress rule allows.</p>

@@ -39,8 +39,8 @@ function unreachableHost({ node, status: { message, ha, protection } }, onShared
   const advice = onSharedPool
     ? "The VM is on a shared pool. If the host is powered off, you can fail the VM over, and it keeps its disks there."
     : protection?.taken_at_ms
-    ? "If the host is powered off, you can fail the VM over to its replica."
-    : "The VM has no replica. Wait for the host to return, or restore a backup.";
+      ? "If the host is powered off, you can fail the VM over to its replica."
+      : "The VM has no replica. Wait for the host to return, or restore a backup.";
   return {
     tone: "danger",
     title,

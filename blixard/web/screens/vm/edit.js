@@ -15,8 +15,8 @@ import {
 
 /** @import { Draft } from "./form-request.js" */
 
-/** @param {{name: string, spec: Schema<"VmSpec">}} props */
-function EditForm({ name, spec }) {
+/** @param {{name: string, spec: Schema<"VmSpec">, revision: number}} props */
+function EditForm({ name, spec, revision }) {
   // The comparison is with the spec that the user started from, so that a change by somebody else is not undone.
   const [before] = useState(spec);
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
@@ -26,6 +26,7 @@ function EditForm({ name, spec }) {
     kind: "vm.edit",
     method: "VmService/ApplyVm",
     request,
+    base: { spec, revision },
     context: { before },
     dryRun: Boolean(request),
     summary: !request && "Nothing has changed yet. Only the settings that you change are saved.",
@@ -52,6 +53,7 @@ export default function EditVm({ params: { name } }) {
     { label: name, href: href("vms", name) },
   ];
   /** @param {ReplyOf<"VmService/GetVmStatus">} reply */
-  const form = ({ vm }) => vm && html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} />`;
+  const form = ({ vm }) =>
+    vm && html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} />`;
   return html`<${Page} title="Edit ${name}" crumbs=${crumbs}><${Loaded} result=${result}>${form}<//><//>`;
 }

@@ -1,20 +1,10 @@
 // Builds the requests of the form that creates and edits a VM. Pure.
+import { canonical } from "../../lib/diff.js";
 
 /**
  * The form's values, by field of VmSpec. In a new VM, an undefined field is left to the cluster's defaults.
  * @typedef {Partial<Schema<"VmSpecInput">>} Draft
  */
-
-/**
- * Returns JSON in which the order of keys does not matter.
- * @param {unknown} value
- */
-function canonical(value) {
-  return JSON.stringify(value, (_key, item) => {
-    if (typeof item !== "object" || item === null || Array.isArray(item)) return item;
-    return Object.fromEntries(Object.entries(item).sort(([a], [b]) => (a < b ? -1 : 1)));
-  });
-}
 
 /**
  * Returns the ApplyVm request that sets only the changed fields, or null if nothing has changed. The mask keeps every

@@ -36,7 +36,7 @@ function settingsOf({ protect, ha = "none", max_loss_seconds = 0 }) {
 }
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props */
-function ReplicationDialog({ vm: { spec }, onClose }) {
+function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   const before = settingsOf(spec);
   const [copies, setCopies] = useState(before.protect.copies || 1);
   const [interval, setIntervalSeconds] = useState(/** @type {number | null} */ (before.protect.every_seconds));
@@ -56,6 +56,7 @@ function ReplicationDialog({ vm: { spec }, onClose }) {
       danger=${copies === 0}
       method="VmService/ApplyVm"
       request=${updateRequest(spec.name ?? "", before, wanted)}
+      base=${{ spec, revision }}
       dryRun
       summary=${copies === 0 && before.protect.copies > 0 && "The existing replicas are deleted."}
       success="Updated the replication of ${spec.name}"

@@ -128,8 +128,8 @@ function LabelDialog({ vms, ...props }) {
   const [remove, setRemove] = useState(false);
   // The call replaces all labels of a VM, so it must start from the newest labels.
   const current = useVms();
-  const items = vms.map(({ name, labels: selectedLabels }) => {
-    const before = current.get(name)?.labels ?? selectedLabels;
+  const items = vms.map((selected) => {
+    const { name, labels: before, revision } = current.get(selected.name) ?? selected;
     const { [key.trim()]: _, ...others } = before;
     const labels = remove ? others : { ...before, [key.trim()]: value };
     return {
@@ -137,6 +137,7 @@ function LabelDialog({ vms, ...props }) {
       method: "VmService/ApplyVm",
       request: { spec: { name, labels }, update_mask: ["labels"], state: "present" },
       context: { before: { labels: before } },
+      base: { spec: { labels: before }, revision },
       dryRun: true,
     };
   });

@@ -1,0 +1,92 @@
+// Sends an update with the revision that it is based on, so that it cannot undo somebody else's change.
+import { canonical } from "../lib/diff.js";
+import { callToEnd } from "./client.js";
+import { ApiError, asApiError } from "./errors.js";
+
+/** @typedef {Record<string, any>} Fields */
+/** @typedef {{spec: Fields, revision: number}} Revision */
+
+/**
+ * For each update, the method that reads the resource, and the field of its reply.
+ * @type {Record<string, [Method, string]>}
+ */
+const READERS = {
+  "BackupScheduleService/SetBackupSchedule": ["BackupScheduleService/GetBackupSchedule", "schedule"],
+  "NetworkService/SetNetwork": ["NetworkService/GetNetwork", "network"],
+  "PoolService/SetPool": ["PoolService/GetPool", "pool"],
+  "SecurityGroupService/SetSecurityGroup": ["SecurityGroupService/GetSecurityGroup", "group"],
+  "VmService/ApplyVm": ["VmService/GetVmStatus", "vm"],
+};
+const ATTEMPTS = 5;
+
+/** Somebody else has changed fields that the update would replace. */
+export class EditConflict extends ApiError {
+  /**
+   * @param {Fields} before These fields, as the form has read them.
+   * @param {Fields} after These fields, as they are now.
+   */
+  constructor(before, after) {
+    super({ code: "conflict", message: `Somebody else has changed ${Object.keys(after).join(", ")}.` });
+    this.before = before;
+    this.after = after;
+  }
+}
+
+/** One user's edit of one resource. A concurrent change of other fields is no conflict. */
+export class Edit {
+  /** @param {Revision} base The resource from which the form was filled. */
+  constructor(base) {
+    this.seen = base.spec;
+    this.latest = base;
+  }
+
+  /**
+   * Allows the update to replace the other change, which the user has now seen.
+   * @param {EditConflict} conflict
+   */
+  acknowledge(conflict) {
+    this.seen = { ...this.seen, ...conflict.after };
+  }
+
+  /**
+   * @param {Method} method
+   * @param {Fields} request With `spec` and `update_mask`.
+   * @param {Parameters<typeof callToEnd>[2]} [options]
+   * @throws {EditConflict}
+   */
+  async send(method, request, options) {
+    let isSupported = true;
+    for (let attempt = 1; ; attempt++) {
+      this.checkFields(request.update_mask);
+      try {
+        const precondition = isSupported ? { expect_revision: this.latest.revision } : {};
+        return await callToEnd(method, { ...request, ...precondition }, options);
+      } catch (thrown) {
+        const error = asApiError(thrown);
+        if (error.field !== "expect_revision" || attempt === ATTEMPTS) throw thrown;
+        // During an upgrade, a node may refuse the field. The comparison of the fields is then the only check.
+        isSupported = error.code === "conflict";
+      }
+      const [reader, field] = READERS[method];
+      /** @type {Fields} */
+      const reply = await callToEnd(reader, { name: request.spec.name }, { signal: options?.signal });
+      this.latest = reply[field];
+    }
+  }
+
+  /** @param {string[]} fields */
+  checkFields(fields) {
+    const changed = fields.filter((field) => canonical(this.seen[field]) !== canonical(this.latest.spec[field]));
+    const pick = (/** @type {Fields} */ spec) => Object.fromEntries(changed.map((field) => [field, spec[field]]));
+    if (changed.length > 0) throw new EditConflict(pick(this.seen), pick(this.latest.spec));
+  }
+}
+
+/**
+ * Returns the function that sends a change: through the edit, or directly if the change edits no resource.
+ * @param {Edit | undefined} edit
+ * @returns {Edit["send"]}
+ */
+export function senderFor(edit) {
+  return edit ? edit.send.bind(edit) : callToEnd;
+}

@@ -1,0 +1,77 @@
+"""An update with `expect_revision` never replaces a change that its caller has not read."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.network import NetworkSpec
+from blixard.model.pool import PoolSpec
+from blixard.model.schedule import BackupScheduleSpec
+from blixard.model.security_group import SecurityGroupSpec
+from blixard.model.vm import VmSpec, WaitCondition
+from blixard.schema.methods import METHODS, Method
+from blixard.services.validation.version_gate import check_levels
+from tests.support.clusters.in_process_node import InProcessNode
+
+VM = (VmSpec(name="a", image="tiny:1"), "vm", "description", ("b", "c"))
+SCHEDULE = BackupScheduleSpec(name="a", all_vms=True, every_seconds=600, paused=True)
+CASES: dict[str, tuple[Any, str, str, tuple[object, object]]] = {
+    "ApplyVm": VM,
+    "UpdateVm": VM,
+    "SetBackupSchedule": (SCHEDULE, "schedule", "every_seconds", (1200, 1800)),
+    "SetNetwork": (NetworkSpec(name="a"), "network", "mtu", (1300, 1400)),
+    "SetPool": (PoolSpec(name="a", path="/mnt/no-such-pool"), "pool", "tenant", ("b", "c")),
+    "SetSecurityGroup": (SecurityGroupSpec(name="a"), "group", "description", ("b", "c")),
+}
+"""Method -> the initial spec, the field of the reply, and a field with two new values."""
+UPDATES = [
+    method
+    for method in METHODS
+    if {"spec", "update_mask"} <= set(method.request.__struct_fields__)
+    and method.name not in {"AdoptVm", "CloneVm"}  # these only create
+]
+
+
+@pytest.mark.parametrize("method", UPDATES, ids=lambda method: method.name)
+async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: Method) -> None:
+    spec, kind, field, values = CASES[method.name]
+    build: Any = method.request
+
+    async def assert_conflict(request: Any) -> None:
+        with pytest.raises(BlixardError) as caught:
+            await node.call(method.key, request)
+        assert (caught.value.code, caught.value.field) == (Code.CONFLICT, "expect_revision")
+
+    await assert_conflict(build(spec=spec, expect_revision=1))
+    if kind == "vm":
+        await node.apply("a", image="tiny:1")
+        await node.wait("a", WaitCondition.STOPPED)
+    revision = getattr(await node.call(method.key, build(spec=spec)), kind).revision
+    first, second = (
+        build(spec=replace(spec, **{field: value}), update_mask=(field,), expect_revision=revision)
+        for value in values
+    )
+    ids = {node.new_id(): first, node.new_id(): second}
+    calls = (node.call(method.key, request, request_id=key) for key, request in ids.items())
+    results = dict(zip(ids, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+    (winner,) = (key for key in ids if not isinstance(results[key], BaseException))
+    retried = getattr(await node.call(method.key, ids[winner], request_id=winner), kind)
+    assert getattr(retried.spec, field) == getattr(ids.pop(winner).spec, field)
+    (loser,) = ids.values()
+    await assert_conflict(loser)
+    if hasattr(loser, "dry_run"):
+        await assert_conflict(replace(loser, dry_run=True))
+    reply = await node.call(method.key, replace(loser, expect_revision=retried.revision))
+    assert getattr(getattr(reply, kind).spec, field) == getattr(loser.spec, field)
+
+
+async def test_the_revision_is_not_forwarded_to_an_older_leader(node: InProcessNode) -> None:
+    with pytest.raises(BlixardError) as caught:
+        check_levels(replace(node.state, level=18), r.ApplyVmRequest(expect_revision=1), 0)
+    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "expect_revision")

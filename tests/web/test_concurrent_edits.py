@@ -1,0 +1,82 @@
+"""A form does not undo the change that somebody else has made since the form was opened."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import Route, expect
+
+from blixard.model.security_group import SecurityGroupSpec, SecurityRule
+from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
+from tests.support.web.accessibility import assert_accessible
+from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import change, choose, confirm, fill, press
+from tests.support.web.sample_data import IMAGE
+from tests.web.conftest import Ui
+
+pytestmark = pytest.mark.slow
+
+
+def group(*ports: str) -> SecurityGroupSpec:
+    rules = tuple(SecurityRule(protocol="tcp", ports=port) for port in ports)
+    return SecurityGroupSpec(name="edited", ingress=rules)
+
+
+def refuse_revisions(route: Route) -> None:
+    """Answer like a node whose leader has not been upgraded."""
+    if "expect_revision" in (route.request.post_data or ""):
+        error = {"code": "failed_precondition", "field": "expect_revision", "message": "upgrade"}
+        route.fulfill(status=412, json={"error": error})
+    else:
+        route.fallback()
+
+
+@pytest.mark.parametrize("is_upgrading", [False, True])
+def test_a_closed_port_is_not_reopened(ui: Ui, cluster: WebCluster, is_upgrading: bool) -> None:
+    client = cluster.client
+    client.set_security_group(group("22", "80"))
+    try:
+        page = ui.open("/security-groups")
+        if is_upgrading:
+            page.route("**/SetSecurityGroup", refuse_revisions)
+        choose(page, "Actions for edited", "Edit")
+        dialog = change(page, "security-group.set")
+        press(page, "Add ingress rule")
+        fill(dialog, **{"spec.ingress[2].ports": "443"})
+        expect(dialog.get_by_role("group", name="Plan")).to_contain_text("443")
+        client.set_security_group(group("80"))
+        dialog.locator("[data-confirm]").click()
+        expect(dialog.get_by_role("group", name="Conflict")).to_contain_text("22")
+        assert client.security_group("edited").spec == group("80")
+        assert_accessible(page)
+        press(page, "Plan with my input")
+        press(page, "Remove ingress rule 1")
+        confirm(dialog)
+        assert client.security_group("edited").spec == group("80", "443")
+    finally:
+        client.delete_security_group("edited")
+
+
+def test_an_attached_volume_is_not_detached(ui: Ui, cluster: WebCluster) -> None:
+    client = cluster.client
+    client.create_vm(VmSpec(name="edited", image=IMAGE, memory_mib=64))
+    page = ui.open("/edit-vm/edited")
+    client.update_vm(VmSpec(name="edited", disks=(DiskSpec(volume="theirs", size_mib=1),)))
+    try:
+        # This edit makes the form learn the new revision, which must not hide the later conflict.
+        fill(page, **{"spec.description": "mine"})
+        expect(page.locator("[data-confirm]")).to_be_enabled()
+        press(page, "Add volume")
+        fill(page, **{"spec.disks[0].volume": "mine", "spec.disks[0].size_mib": "1M"})
+        expect(page.get_by_role("group", name="Conflict")).to_contain_text("theirs")
+        expect(page.locator("[data-confirm]")).to_be_disabled()
+        press(page, "Remove volume 1")
+        page.locator("[data-confirm]").click()
+        expect(page).to_have_url(re.compile("#/vms/edited$"))
+        spec = client.vm("edited").spec
+        assert (spec.description, [disk.volume for disk in spec.disks]) == ("mine", ["theirs"])
+    finally:
+        client.delete_vm("edited", force=True)
+        client.wait_vm("edited", [WaitCondition.ABSENT])
+        client.delete_volume("theirs")
