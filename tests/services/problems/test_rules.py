@@ -1,0 +1,281 @@
+"""Each kind of problem appears in its state, with a remedy whose commands and pages exist."""
+
+from __future__ import annotations
+
+import cProfile
+import pstats
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model.cluster import MemberClock
+from blixard.model.ha import HaMode
+from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
+from blixard.model.placement import CordonRecord, RoomRecord
+from blixard.model.problem import ProblemKind, Severity
+from blixard.model.replicated.disk_damage import DiskDamageRecord
+from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.health import NodeHealth
+from blixard.model.replicated.members import MemberRole
+from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
+from blixard.model.standby import StandbyRecord
+from blixard.model.transport import PathKind, RelayConnection
+from blixard.model.vm import DiskSpec, Power, VmState
+from blixard.model.vm_recovery import OldDiskRecord
+from blixard.model.volume import VolumeRecord
+from blixard.services.problems.certificates import DAY_MS
+from blixard.services.problems.rules import PER_KIND_MAX, RESTORE_QUORUM, truncate
+from blixard.services.problems.service import LIST_METHODS
+from tests.cli.test_conventions import parse
+from tests.services.problems.world import RELAY, World
+from tests.support.remedies import advised_commands, find
+from tests.support.storage.pools import NFS3
+
+ROOT = Path(__file__).parents[3]
+Step = Callable[[World], object]
+
+
+def without_ha(world: World) -> None:
+    world.change_vm(spec=replace(world.vm().spec, ha=HaMode.NONE))
+
+
+def on_pool(world: World) -> None:
+    world.add_pool()
+    world.move_to_pool()
+
+
+def lose_quorum(world: World) -> None:
+    world.down, world.has_quorum = {"n1", "n2"}, False
+
+
+def add_unreplicated_volume(world: World) -> None:
+    world.put("volumes", "data", VolumeRecord(name="data", uuid="d", node="n1", size_mib=1))
+    world.change_vm(spec=replace(world.vm().spec, disks=(DiskSpec(volume="data", size_mib=1),)))
+
+
+def damage_image(world: World) -> None:
+    world.put("images", "tiny:1", replace(world.state.images["tiny:1"], damaged=("n2",)))
+
+
+def lose(node: str) -> Step:
+    return lambda world: world.lose(node)
+
+
+def vm(**fields: Any) -> Step:
+    return lambda world: world.change_vm(**fields)
+
+
+def report(**fields: Any) -> Step:
+    return lambda world: world.change_vm(report=replace(world.vm().report, **fields))
+
+
+def put(table: str, key: str, record: object) -> Step:
+    return lambda world: world.put(table, key, record)
+
+
+def observe(node: str, **fields: Any) -> Step:
+    return lambda world: world.observe(node, **fields)
+
+
+def relay(**fields: Any) -> Step:
+    return observe("n2", relays=(RelayConnection(url=RELAY, configured=True, **fields),))
+
+
+def clocks(**by_node: MemberClock) -> Step:
+    return lambda world: world.clocks.update(by_node)
+
+
+def cordon(node: str) -> Step:
+    return put("cordons", node, CordonRecord(node=node))
+
+
+def old_disk(**fields: Any) -> Step:
+    record = OldDiskRecord(id="1a", vm="web", name="web", node="n3", at_ms=1, paths=("/a",))
+    return put("old_disks", "1a", replace(record, **fields))
+
+
+def migration(state: OperationState, key: str = "2b") -> Step:
+    route = {"vm": "web", "name": "web", "source": "n1", "target": "n2"}
+    kind, way = OperationKind.MIGRATE_VM, MigrationWay.LIVE
+    return put("operations", key, OperationRecord(id=key, kind=kind, way=way, state=state, **route))
+
+
+FAILED = report(state=VmState.FAILED)
+DAMAGED = vm(disk_damage=(DiskDamageRecord(volume="", problem="is corrupt"),))
+NO_REPLICA = vm(standbys=())
+DISK_ERROR = put("health", "n1", NodeHealth(disk_errors=("web",)))
+SCHEDULE = ScheduleRecord(
+    spec=BackupScheduleSpec(name="often", vms=("web",), every_seconds=60), tenant="default"
+)
+SOON = {"certificate_expires_at_ms": 9 * DAY_MS}
+
+CASES: list[tuple[str, str, str, list[Step]]] = [
+    # kind, subject, a part of the remedy, the steps that cause the problem
+    ("no_quorum", "cluster", "start the unreachable voters", [lose_quorum]),
+    ("node_unreachable", "node/n2", "blixard doctor", [lose_quorum]),
+    ("node_unreachable", "node/n2", "blixard doctor", [lose("n2")]),
+    ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
+    ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
+    ("node_disk_low", "node/n2", "vm list",
+     [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),
+    ("node_memory_low", "node/n2", "top",
+     [observe("n2", memory_used_bytes=96, memory_total_bytes=100)]),
+    ("node_cordoned", "node/n3", "uncordon n3", [cordon("n3")]),
+    ("quorum_at_risk", "cluster", "bring back n2", [lose("n2")]),
+    ("quorum_at_risk", "cluster", "transport status n2",
+     [lambda world: world.behind_nat("n2", "n3", path=PathKind.NONE)]),
+    ("quorum_depends_on_relay", f"relay/{RELAY}", "second relay",
+     [lambda world: world.behind_nat(*world.names)]),
+    ("relay_unreachable", f"relay/{RELAY}", "blixard-relay", [relay(error="refused")]),
+    ("certificate_expiring", f"relay/{RELAY}", "relay's host", [relay(**SOON)]),
+    ("certificate_expiring", "cluster", "replace the CA", [observe("n3", ca_expires_at_ms=DAY_MS)]),
+    ("certificate_expiring", "node/n2", "cert renew n2",
+     [observe("n2", ca_expires_at_ms=999 * DAY_MS, **SOON)]),
+    ("clock_skew", "node/n2", "on n2", [clocks(n2=MemberClock(ahead_ms=-DAY_MS, wrong=True))]),
+    ("clock_skew", "cluster", "compare both",
+     [clocks(n1=MemberClock(), n2=MemberClock(ahead_ms=DAY_MS))]),
+    ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
+    ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),
+    ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
+    ("image_damaged", "image/tiny:1", "repaired from another node", [damage_image]),
+    ("ha_disarmed", "cluster", "ha arm", [lambda world: world.commit(SetHaArmed(armed=False))]),
+    ("ha_vm_down", "vm/web", "wait for the failover", [lose("n1")]),
+    ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),
+    ("ha_vm_down", "vm/web", "vm start web", [FAILED]),
+    ("ha_vm_unprotected", "vm/web", "ha status", [NO_REPLICA]),
+    ("vm_unreachable", "vm/web", "web --host-is-off', which loses", [without_ha, lose("n1")]),
+    ("vm_unreachable", "vm/web", "recover web --host-is-off'", [without_ha, on_pool, lose("n1")]),
+    ("vm_unreachable", "vm/web", "backup restore", [without_ha, NO_REPLICA, lose("n1")]),
+    ("vm_unreachable", "vm/web", "not possible now", [without_ha, lose("n1"), lose("n2")]),
+    ("vm_down", "vm/web", "vm start web", [without_ha, FAILED]),
+    ("vm_down", "vm/web", "uncordon n1", [without_ha, FAILED, cordon("n1")]),
+    ("vm_down", "vm/web", "vm resume web", [without_ha, report(state=VmState.PAUSED), DISK_ERROR]),
+    ("vm_disk_damaged", "vm/web", "'blixard vm recover web'", [DAMAGED]),
+    ("vm_disk_damaged", "vm/web", "backup restore", [DAMAGED, NO_REPLICA]),
+    ("replica_damaged", "vm/web", "storage of n2",
+     [vm(standbys=(StandbyRecord(node="n2", error="bad block", damaged=True),))]),
+    ("replication_lagging", "vm/web", "bring back n2", [lose("n2")]),
+    ("volume_detached", "volume/data", "when node n1 is back",
+     [add_unreplicated_volume, lose("n1"), World.seconds_until_failover]),
+    ("vm_deletion_waiting", "vm/web", "recover web", [on_pool, lose("n1"), vm(deleting=True)]),
+    ("vm_restart_required", "vm/web", "restart web",
+     [report(boot_revision=1), vm(config_revision=2)]),
+    ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),
+    ("split_brain", "old-disk/1a", "save the data", [old_disk(split_brain_at_ms=2)]),
+    ("migration_waiting", "operation/2b", "bring back n2",
+     [migration(OperationState.COMPLETING), lose("n2")]),
+    ("operation_failed", "operation/2b", "show 2b", [migration(OperationState.FAILED)]),
+    ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
+    ("backup_failing", "schedule/often", "show often", [put("schedules", "often", SCHEDULE)]),
+]  # fmt: skip
+
+
+def after(*steps: Step) -> World:
+    world = World()
+    for step in steps:
+        step(world)
+    return world
+
+
+@pytest.mark.parametrize(("kind", "subject", "advice", "steps"), CASES)
+def test_problem_and_remedy(kind: str, subject: str, advice: str, steps: list[Step]) -> None:
+    world = after(*steps)
+    problems = world.problems()
+    found = find(problems, kind, subject)
+    assert found, problems
+    assert advice in found.remedy
+    assert len({(problem.kind, problem.subject) for problem in problems}) == len(problems)
+    for problem in problems:
+        assert problem.subject.partition("/")[0] in LIST_METHODS
+        commands = advised_commands(problem.remedy)
+        assert len(commands) == problem.remedy.count("blixard "), "a command is not quoted"
+        for arguments in commands:
+            parse(arguments)
+        for page in re.findall(r"docs/\S+\.md", problem.remedy):
+            assert (ROOT / page).is_file()
+
+    for problem in world.problems("default"):
+        assert find(problems, problem.kind, problem.subject)
+        assert not re.search("blixard (node|cert|vm recover|cluster ha arm)", problem.remedy)
+    for problem in world.problems("stranger"):
+        assert problem.kind.startswith(("no_quorum", "node_unreachable", "pool_"))
+        assert "web" not in repr(problem)
+
+
+def test_each_kind_has_a_case_and_is_in_the_manual() -> None:
+    assert {kind for kind, *_ in CASES} == set(ProblemKind)
+    page = (ROOT / "docs/operations/problems.md").read_text().partition("## Kinds")[2]
+    assert set(re.findall(r"(?m)^\| `(\w+)`", page)) == set(ProblemKind)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [],
+        [on_pool],
+        [report(state=VmState.PAUSED, message="being snapshotted")],
+        [report(state=VmState.STOPPED), vm(power=Power.STOPPED)],
+        [relay(certificate_expires_at_ms=15 * DAY_MS)],
+        [migration(OperationState.FAILED), migration(OperationState.COMPLETED, "3c")],
+    ],
+)
+def test_a_healthy_cluster_has_no_problems(steps: list[Step]) -> None:
+    assert after(*steps).problems() == []
+
+
+def test_the_pool_of_another_tenant_is_hidden() -> None:
+    world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
+    assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]
+    assert world.problems("default") == []
+
+
+def test_an_unavailable_pool_is_critical_where_it_has_disks() -> None:
+    world = after(lambda world: world.add_pool(problem="gone"))
+    assert find(world.problems(), "pool_unavailable", "pool/nas").severity is Severity.WARNING
+    world.move_to_pool()
+    assert find(world.problems(), "pool_unavailable", "pool/nas").severity is Severity.CRITICAL
+
+
+def test_without_quorum_entries_neither_clear_nor_appear_with_time() -> None:
+    world = after(cordon("n3"), lose_quorum)
+    world.now_ms += DAY_MS
+    problems = world.problems()
+    assert {p.kind for p in problems} == {"no_quorum", "node_unreachable", "node_cordoned"}
+    assert problems[-1].remedy == RESTORE_QUORUM
+
+
+def test_a_frequent_kind_does_not_displace_other_kinds() -> None:
+    frequent, rare = after(without_ha, FAILED, cordon("n3")).problems()
+    kept, omitted = truncate([*[frequent] * (PER_KIND_MAX + 7), rare])
+    assert (len(kept), kept[-1], omitted) == (PER_KIND_MAX + 1, rare, {"vm_down": 7})
+
+
+def large_cluster(size: int, vms_per_node: int, *, shared: bool) -> World:
+    """Return a cluster of highly available VMs, in which one node has failed."""
+    world = World(size)
+    for name in world.names[5:]:
+        world.put("members", name, replace(world.state.members[name], role=MemberRole.AGENT))
+    for number in range(size * vms_per_node):
+        node, replica = world.names[number % size], world.names[(number + 1) % size]
+        world.add_vm(f"vm{number}", node, replica, memory_mib=16)
+    if shared:
+        world.add_pool()
+        for name in list(world.state.vms):
+            world.move_to_pool(name)
+    world.lose("n1")
+    return world
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_the_work_grows_linearly_with_the_cluster(shared: bool) -> None:
+    def function_calls(size: int) -> int:
+        world = large_cluster(size, 4, shared=shared)
+        with cProfile.Profile() as profile:
+            world.problems()
+        return pstats.Stats(profile).total_calls
+
+    assert function_calls(64) < 9 * function_calls(8)

@@ -1,0 +1,25 @@
+"""Finds problems in a list, and the commands that their texts advise."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable
+
+from blixard.model.problem import Problem
+
+FAST_FAILURE_DETECTION = """
+import blixard.reconcile.cluster.liveness_loop as liveness
+liveness.PROBE_SECONDS, liveness.UNREACHABLE_SECONDS = 0.3, 2.0
+"""
+"""A daemon's prelude."""
+
+
+def advised_commands(text: str) -> list[list[str]]:
+    """Return the arguments of each quoted ``blixard`` command."""
+    return [shlex.split(command) for command in re.findall(r"'blixard ([^']+)'", text)]
+
+
+def find(problems: Iterable[Problem], kind: str, subject: str = "cluster") -> Problem | None:
+    """Return the problem with that identity, or None."""
+    return next((p for p in problems if (p.kind, p.subject) == (kind, subject)), None)
