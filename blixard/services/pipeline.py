@@ -52,6 +52,7 @@ from blixard.services.base.resources import SUBJECT_FIELD, named_records
 from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.orphans import orphan_backing_images
+from blixard.services.problems.service import ProblemService
 from blixard.services.registry import build_handlers, validate_request
 from blixard.services.sessions import Sessions
 from blixard.services.shutdown import ShutdownSignal
@@ -59,7 +60,7 @@ from blixard.services.validation.normalize import normalize_request
 from blixard.state.results import FUTURE_SLACK_MS, earliest_accepted_ms
 
 HEALTH_METHOD = "ClusterService/HealthCheck"
-"""The only method that clients can call before the daemon is ready.
+"""The only method that clients can call before the daemon has the cluster state.
 
 Its reply says why the daemon is not ready.
 """
@@ -117,7 +118,8 @@ class Pipeline:
             node_ctx.consensus.read_index,
             lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
         )
-        self._handlers = build_handlers(self.readiness, self.import_tracker)
+        self._problems = ProblemService(readiness)
+        self._handlers = build_handlers(self.readiness, self.import_tracker, self._problems)
         self._scoped_context = lru_cache(maxsize=SCOPES_MAX)(
             partial(ScopedNodeContext.for_tenants, node_ctx)
         )
@@ -232,7 +234,8 @@ class Pipeline:
         calls that they forward.
         """
         is_forwarded_to_leader = call.entry_node and call.method.where is Routing.LEADER
-        return call.method.key == HEALTH_METHOD or (
+        is_diagnosis = call.method.key == HEALTH_METHOD or call.method.service == "ProblemService"
+        return is_diagnosis or (
             bool(is_forwarded_to_leader) and self._can_lead()
         )
 
@@ -385,6 +388,7 @@ class Pipeline:
         self.authorizer.check(
             self._node_ctx.state, principal, permission, _CLUSTER, permission.value
         )
+        self._metrics.problems.set(await self._problems.problems_for_metrics(self._node_ctx))
         await self._before_metrics()
         return self._metrics.render()
 
