@@ -20,11 +20,13 @@ class SecurityGroupCalls(Calls):
         tenant: str = "",
         create_only: bool = False,
         dry_run: bool = False,
+        expect_revision: int = 0,
     ) -> r.SecurityGroupReply:
         """Create or change a security group.
 
         :param fields: the fields of `spec` to apply. By default, all fields apply.
         :param create_only: fail with ALREADY_EXISTS if the group exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetSecurityGroupRequest(
             spec=spec,
@@ -32,14 +34,18 @@ class SecurityGroupCalls(Calls):
             tenant=tenant,
             create_only=create_only,
             dry_run=dry_run,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.SecurityGroupReply)
 
     async def delete_security_group(
-        self, name: str, *, dry_run: bool = False
+        self, name: str, *, tenant: str = "", dry_run: bool = False
     ) -> r.SecurityGroupReply:
-        """Delete a security group that has no VMs."""
-        request = r.DeleteSecurityGroupRequest(name=name, dry_run=dry_run)
+        """Delete a security group that has no VMs.
+
+        :param tenant: fail unless the group belongs to this tenant.
+        """
+        request = r.DeleteSecurityGroupRequest(name=name, dry_run=dry_run, tenant=tenant)
         return await self._unary(request, r.SecurityGroupReply)
 
     async def security_group(self, name: str) -> SecurityGroup:

@@ -17,11 +17,13 @@ class SetSecurityGroupRequest(Value, frozen=True):
     tenant: str = ""
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeleteSecurityGroupRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetSecurityGroupRequest(Value, frozen=True):
