@@ -495,6 +495,13 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     forward_beyond_loopback: Annotated[
         bool, _meta("Allow port forwards to VMs on addresses that other hosts can reach.")
     ] = False
+    verify_before_failover: Annotated[
+        bool,
+        _meta(
+            "In a failover to this node, verify all data of the replica before the guest starts, "
+            "instead of afterwards. The outage then grows with the amount of data."
+        ),
+    ] = False
 
 
 class Ha(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,7 +7,10 @@ increases each time the permit moves to another node.
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
+from blixard.model.verification import Verification
 
 PROTECT_LEVEL = 12
 """Feature level from which VMs can have replicas on other nodes."""
@@ -61,7 +64,8 @@ class Protection(Value, frozen=True):
     """A VM's replication status.
 
     `taken_at_ms` and `age_seconds` describe the newest complete replica. `late` means that fewer
-    replicas are up to date than requested.
+    replicas are up to date than requested. `verification` is None unless the VM's last failover
+    left data to be verified after the start.
     """
 
     copies: tuple[Standby, ...] = ()
@@ -69,6 +73,7 @@ class Protection(Value, frozen=True):
     age_seconds: int = 0
     late: bool = False
     message: str = ""
+    verification: Verification | None = None
 
 
 class StandbyRecord(Value, frozen=True):
@@ -84,6 +89,9 @@ class StandbyRecord(Value, frozen=True):
         `VmRecord.rest`, a token that changes when the VM starts or is modified. While `at_rest`
         equals the VM's current token, the replica is up to date.
     :param error: why the last update failed, or what went wrong with its file system freeze.
+    :param remaining_bytes: the data that a long transfer in progress has yet to process.
+    :param full_read_reason: why a failover would read the whole replica before the start. Both
+        fields are always UNSET before BACKGROUND_VERIFICATION_LEVEL.
     """
 
     node: str
@@ -94,6 +102,8 @@ class StandbyRecord(Value, frozen=True):
     volumes: tuple[str, ...] = ()
     at_rest: str = ""
     error: str = ""
+    remaining_bytes: int | UnsetType = UNSET
+    full_read_reason: str | UnsetType = UNSET
 
     @property
     def is_whole(self) -> bool:

@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.tenant import named
+from blixard.model.verification import VerificationRecord
 
 RECOVERY_LEVEL = 12
 """Feature level that adds failover and the records of old disks."""
@@ -28,6 +29,8 @@ class RecoveryRecord(Value, frozen=True):
     `awaits_takeover` is UNSET for a failover to a replica. For a VM on a shared pool, it is True
     until the new node has taken the disks over, and False afterwards.
 
+    `verification` is UNSET unless the replica was promoted before all its data was verified.
+
     `detached_volumes` maps the name of each volume that a failover had to detach to its UUID.
     """
 
@@ -37,6 +40,7 @@ class RecoveryRecord(Value, frozen=True):
     copy_at_ms: int
     awaits_takeover: bool | UnsetType = UNSET
     detached_volumes: dict[str, str] | UnsetType = UNSET
+    verification: VerificationRecord | UnsetType = UNSET
 
 
 class VmRecovery(Value, frozen=True):
@@ -159,12 +163,14 @@ class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
     """Reports that a replica was promoted to be the VM's disks.
 
     `epoch` is the epoch of the promoting node's run permit, and `copy_at_ms` is the time of the
-    replica's checkpoint.
+    replica's checkpoint. `unverified_bytes` is set if the node verifies that much data afterwards
+    (from BACKGROUND_VERIFICATION_LEVEL on).
     """
 
     uuid: str
     epoch: int
     copy_at_ms: int
+    unverified_bytes: int | UnsetType = UNSET
 
 
 class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):

@@ -13,8 +13,9 @@ Replicating one checkpoint proceeds as follows:
 4. When all pieces are durable, the replica's index file is replaced atomically. Deltas are merged
    later.
 
-In a failover, `blixard.replication.store.ReplicaStore.promote` makes a replica the VM's own
-disks.
+In a failover, `blixard.replication.promotion` makes a replica the VM's own disks, and
+`blixard.replication.promoted` verifies their data while the guest runs. The next replica reuses the
+blocks that its node already has (`blixard.replication.bases`).
 
 A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes.
 """

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from blixard.hypervisor.host.files import write_private
 from blixard.model.base import Value
@@ -34,6 +36,8 @@ class ReplicaHealth(Value, frozen=True):
     :param verified_at: when the last scrub ended, in Unix seconds; 0 requests a scrub now.
     :param position: the disk file and the offset at which a scrub in progress continues.
     :param damage: the name of a damaged file and what is wrong with it.
+    :param previously_verified_at: when the last scrub ended, if a scrub was requested since then
+        without any suspicion of damage.
     """
 
     stamps: dict[str, FileStamp] = {}
@@ -41,6 +45,13 @@ class ReplicaHealth(Value, frozen=True):
     verified_at: float = 0.0
     position: tuple[str, int] | None = None
     damage: tuple[str, str] | None = None
+    previously_verified_at: float | UnsetType = UNSET
+
+
+def with_routine_scrub(health: ReplicaHealth) -> ReplicaHealth:
+    """Return a record that requests a scrub, but does not make the replica suspect."""
+    previous = health.verified_at or health.previously_verified_at
+    return replace(health, verified_at=0.0, previously_verified_at=previous)
 
 
 def file_stamp(path: Path) -> FileStamp:

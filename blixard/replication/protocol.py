@@ -4,6 +4,11 @@ Each connection carries one checkpoint. The replica node starts with `Has`. The 
 `Plan`, the pieces, and `End`. The replica node replies `Stored`, or `Failed` at any time. If
 another job, such as a backup, needs the VM's disks, the sender just closes the connection.
 
+If the replica node has an earlier copy of a disk that needs a full transfer, the sender sends an
+`Offer` in place of each piece. The answer is `Missing`, and a piece with only those blocks follows.
+
+Older versions ignore additional fields at the end of a message, so a new field needs a default.
+
 A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
 is the unit of transfer: some extents of one disk, with their data and a digest. The boot state is a
 VM's firmware variables and TPM state.
@@ -46,12 +51,14 @@ class Has(_Message, frozen=True):
     `whole` is the newest checkpoint that the node has received completely, and `size_bytes` is the
     replica's disk usage. `newest` is the checkpoint to continue from: a partly received one if
     there is any, or else `whole`. `owed` has the extents that `newest` still lacks.
+    `bases` has the keys of the disks for which the node accepts offers.
     """
 
     whole: ReplicaCheckpoint | None
     size_bytes: int
     newest: ReplicaCheckpoint | None
     owed: dict[str, list[Extent]]
+    bases: frozenset[str] = frozenset()
 
 
 class Plan(_Message, frozen=True):
@@ -65,14 +72,32 @@ class Plan(_Message, frozen=True):
     extents: dict[str, list[Extent]]
 
 
+class Offer(_Message, frozen=True):
+    """The extents of a piece, and the checksums of its non-zero blocks by offset."""
+
+    disk: str
+    extents: list[Extent]
+    checksums: dict[int, bytes]
+
+
+class Missing(_Message, frozen=True):
+    """The extents of the oldest unanswered offer that the replica node does not have."""
+
+    extents: list[Extent]
+
+
 class End(_Message, frozen=True):
     """All pieces were sent."""
 
 
 class Stored(_Message, frozen=True):
-    """The checkpoint is complete and durable. `size_bytes` is the replica's disk usage."""
+    """The checkpoint is complete and durable. `size_bytes` is the replica's disk usage.
+
+    `full_read_reason` says why a failover would read the whole replica before the start, or is ''.
+    """
 
     size_bytes: int
+    full_read_reason: str = ""
 
 
 class Failed(_Message, frozen=True):
@@ -82,7 +107,7 @@ class Failed(_Message, frozen=True):
     message: str
 
 
-Message = Has | Plan | Piece | End | Stored | Failed
+Message = Has | Plan | Piece | Offer | Missing | End | Stored | Failed
 Expected = TypeVar("Expected", bound=Message)
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 

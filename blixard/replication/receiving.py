@@ -11,24 +11,29 @@ received changes that are not merged into the replica's disks yet.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import aclosing, suppress
 from functools import partial
+from pathlib import Path
 
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.disks import extents
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import FULL
 from blixard.replication import boot
+from blixard.replication.bases import Bases
 from blixard.replication.index import ROOT_DISK_KEY, ReplicaDamagedError, ReplicaIndex
-from blixard.replication.pieces import Piece
+from blixard.replication.pieces import PIECE_BYTES, Piece
 from blixard.replication.protocol import (
     ConnectionLostError,
     End,
     Failed,
     Has,
+    Missing,
+    Offer,
     Plan,
     ReplicationConnection,
     Stored,
@@ -50,25 +55,40 @@ async def receive(
     epoch: int,
     *,
     check_permit: Callable[[], Awaitable[None]],
+    old_disks: Mapping[str, Path],
 ) -> None:
     """Receive a checkpoint from the node with the run permit of `epoch`.
 
     Errors are reported to the sender instead of being raised.
 
     :param check_permit: raises if that permit is no longer current.
+    :param old_disks: earlier copies of the VM's disks on this node, by disk key.
     """
     try:
         async with store.open_replica(uuid, interrupt=connection.shut_down) as replica:
             await check_permit()  # The permit may have changed during the wait for the lock.
             usable_index = await _load_index(store, replica, epoch)
-            plan, boot_state = await _request_plan(connection, replica, usable_index, epoch)
+            previous = {} if usable_index.whole is None else usable_index.whole.disks
+            base_paths = {**old_disks} | {
+                key: replica.directory / disk.file for key, disk in previous.items()
+            }
+            plan, boot_state = await _request_plan(
+                connection, replica, usable_index, epoch, frozenset(base_paths)
+            )
             if usable_index is not replica.index:
                 # Discard an unusable replica only after the plan has arrived, because the replica
                 # may be the last copy of the VM's data. The plan shows that the sender has intact
                 # disks to replace the replica.
                 await store.discard(replica)
             async with store.mark_if_damaged(replica):
-                await _receive_checkpoint(connection, replica, plan, boot_state, check_permit)
+                bases = Bases(replica.disks.backend, base_paths)
+                await _receive_checkpoint(
+                    connection, replica, plan, boot_state, bases=bases, check_permit=check_permit
+                )
+                stored = await in_thread(
+                    lambda: Stored(replica.size_bytes(), store.full_read_reason(replica))
+                )
+            await connection.send(stored, timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
             await _merge_if_due(store, replica)
     except ConnectionLostError as error:
         _log.info("received an incomplete checkpoint", uuid=uuid, why=error.message)
@@ -84,6 +104,10 @@ async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> Repl
         if replica.index.sealed is None:
             async with store.mark_if_damaged(replica):
                 await replica.check_structure()
+                newest = replica.index.newest
+                if replica.index.deltas and newest is not None and newest.epoch != epoch:
+                    # A full transfer follows a failover, and can reuse only merged blocks.
+                    await replica.merge()
             return replica.index
     except ReplicaDamagedError:
         return ReplicaIndex()
@@ -93,13 +117,18 @@ async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> Repl
 
 
 async def _request_plan(
-    connection: ReplicationConnection, replica: Replica, index: ReplicaIndex, epoch: int
+    connection: ReplicationConnection,
+    replica: Replica,
+    index: ReplicaIndex,
+    epoch: int,
+    bases: frozenset[str],
 ) -> tuple[Plan, bytes]:
     """Tell the sender what this node already has. Return the sender's plan and boot state."""
     size = 0 if index.whole is None else await in_thread(replica.size_bytes)
     missing = {} if index.arriving is None else index.arriving.owed
     await connection.send(
-        Has(index.whole, size, index.newest, missing), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
+        Has(index.whole, size, index.newest, missing, bases),
+        timeout_seconds=RECEIVE_TIMEOUT_SECONDS,
     )
     plan, boot_state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
     point = plan.point
@@ -120,6 +149,8 @@ async def _receive_checkpoint(
     replica: Replica,
     plan: Plan,
     boot_state: bytes,
+    *,
+    bases: Bases,
     check_permit: Callable[[], Awaitable[None]],
 ) -> None:
     lost_error = None
@@ -127,7 +158,8 @@ async def _receive_checkpoint(
         replica.assign_files(plan.point, plan.new), plan.extents, boot_state
     ) as writer:
         try:
-            await _receive_pieces(connection, writer)
+            async with aclosing(bases):
+                await _receive_pieces(connection, writer, bases)
         except ConnectionLostError as error:
             lost_error = error  # keep the pieces received so far
         await check_permit()
@@ -135,21 +167,34 @@ async def _receive_checkpoint(
         raise lost_error
     if replica.index.arriving is not None:
         raise connection.protocol_error()
-    await connection.send(
-        Stored(await in_thread(replica.size_bytes)), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
-    )
 
 
-async def _receive_pieces(connection: ReplicationConnection, writer: CheckpointWriter) -> None:
+async def _receive_pieces(
+    connection: ReplicationConnection, writer: CheckpointWriter, bases: Bases
+) -> None:
     while True:
         message, data = await connection.receive(timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
         if isinstance(message, End):
             return
+        if isinstance(message, Offer):
+            await _answer_offer(connection, writer, bases, message)
+            continue
         if not isinstance(message, Piece):
             raise connection.protocol_error()
         if not await in_thread(partial(message.matches, data)):
             raise _corrupt_data_error(connection)
         await writer.put(message, data)
+
+
+async def _answer_offer(
+    connection: ReplicationConnection, writer: CheckpointWriter, bases: Bases, offer: Offer
+) -> None:
+    if sum(abs(extent.length) for extent in offer.extents if not extent.zero) > PIECE_BYTES:
+        raise connection.protocol_error()
+    piece, data = await bases.matching_blocks(offer)
+    missing = Missing(extents.subtract(offer.extents, piece.extents))
+    await connection.send(missing, timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
+    await writer.put(piece, data)
 
 
 async def _merge_if_due(store: ReplicaStore, replica: Replica) -> None:

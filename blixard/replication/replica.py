@@ -11,10 +11,11 @@ from __future__ import annotations
 import os
 import secrets
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -251,12 +252,18 @@ class Replica:
         deltas = self.index.deltas
         return len(deltas) >= MERGE_DELTAS or sum(delta.length for delta in deltas) >= MERGE_BYTES
 
-    async def merge(self, check_up_to_bytes: float = QUICK_CHECK_BYTES) -> None:
+    async def merge(
+        self,
+        check_up_to_bytes: float = QUICK_CHECK_BYTES,
+        *,
+        on_progress: Callable[[int], None] = lambda count: None,
+    ) -> None:
         """Check the disks, write the deltas to them, and grow them to their current sizes.
 
         :param check_up_to_bytes: only files up to this length have their structure checked. By
             default a very long file is left to the scrub, because checking its qcow2 tables would
             cost far more than merging the changes.
+        :param on_progress: called with the size of each merged piece.
         :raises ReplicaDamagedError: if the replica is damaged.
         """
         index = self.index
@@ -274,6 +281,7 @@ class Replica:
                     file, piece, data, offset = await in_thread(read)
                     if file in files:  # otherwise the disk has since been replaced or removed
                         await disks.write(piece, data)
+                    on_progress(len(data))
         await in_thread(partial(self.record_stamps, files))
         if index.deltas:
             await self.save(replace(index, deltas=()))
@@ -350,7 +358,7 @@ class Replica:
 
 def _with_scrub_requested(health: ReplicaHealth) -> ReplicaHealth:
     """Return a copy of the health record that requests a scrub from the beginning."""
-    return replace(health, verified_at=0.0, position=None)
+    return replace(health, verified_at=0.0, previously_verified_at=UNSET, position=None)
 
 
 def _pending_extents(

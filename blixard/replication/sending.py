@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_all, spawn
@@ -29,8 +29,9 @@ from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
 from blixard.replication import boot, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
+from blixard.replication.offering import Offers, disks_to_offer
 from blixard.replication.pieces import PIECE_BYTES, Piece
-from blixard.replication.protocol import End, Has, Plan, ReplicationConnection, Stored
+from blixard.replication.protocol import End, Has, Plan, ReplicationConnection
 
 T = TypeVar("T")
 
@@ -51,6 +52,23 @@ The limit on a piece's size is not enough, because an all-zero extent carries no
 """
 
 
+class Sent(NamedTuple):
+    """The result of a transfer. Each field is '' if it does not apply.
+
+    :param freeze_problem: the problem with freezing the guest's file systems.
+    :param full_read_reason: why a failover would read the whole replica before the start.
+    """
+
+    freeze_problem: str
+    full_read_reason: str
+
+
+def disks_by_key(export: CheckpointExport) -> dict[str, DiskReader]:
+    """Return the disks of a read session by the keys that they have in a replica."""
+    volumes = {Path(path).stem: reader for path, reader in export.volumes.items()}
+    return {ROOT_DISK_KEY: export.root, **volumes}
+
+
 def chain_for(replica_node: str) -> str:
     """Return the name of a replica node's chain of checkpoints.
 
@@ -66,13 +84,13 @@ async def send(
     *,
     now_ms: Callable[[], int],
     on_replica_state: Callable[[ReplicaCheckpoint | None, int], None],
-) -> str:
+    on_progress: Callable[[int], None],
+) -> Sent:
     """Take a checkpoint and bring the replica up to date with it.
-
-    Returns the problem with freezing the guest's file systems, or '' if there was none.
 
     :param on_replica_state: called before and after sending, with the replica's newest complete
         checkpoint (None if it has no usable one) and the replica's size in bytes.
+    :param on_progress: called for each piece, with the number of bytes that remain to be read.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
@@ -81,38 +99,44 @@ async def send(
     on_replica_state(replica_state.whole if is_usable else None, replica_state.size_bytes)
     since = "" if replica_state.newest is None else replica_state.newest.checkpoint
     chain, quiesce = chain_for(connection.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
-    reply = _start_task(connection.expect(Stored, timeout_seconds=None))
+    offers = Offers(connection, STALL_SECONDS)
+    reply = _start_task(offers.receive_replies())
     try:
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as export:
-                disks = {
-                    ROOT_DISK_KEY: export.root,
-                    **{Path(path).stem: reader for path, reader in export.volumes.items()},
-                }
+                disks = disks_by_key(export)
                 if since and not _has_base(replica_state.newest, vm, disks):
                     since = ""
                     continue
                 plan, boot_state = await in_thread(
                     partial(_make_plan, replica_state, vm, export, disks, began_ms)
                 )
-                await _run_until_interrupted(
-                    _send_all(connection, plan, boot_state, disks), reply, export.stop_requested
+                work = _send_all(
+                    connection,
+                    plan,
+                    boot_state,
+                    disks,
+                    offers=offers,
+                    offered=disks_to_offer(replica_state, plan),
+                    on_progress=on_progress,
                 )
+                await _run_until_interrupted(work, reply, export.stop_requested)
             break
         done, _ = await asyncio.wait([reply], timeout=SYNC_SECONDS)
         if not done:
             raise BlixardError(
                 Code.UNAVAILABLE, f"{connection.peer} did not confirm that it stored the replica"
             )
-        on_replica_state(plan.point, reply.result()[0].size_bytes)
+        on_replica_state(plan.point, reply.result().size_bytes)
     finally:
         await cancel_all(reply)
+    problem = export.freeze_problem
     if quiesce and not export.quiesced:
-        return f"not quiesced: {export.freeze_problem or 'the guest agent is not responding'}"
-    return export.freeze_problem
+        problem = f"not quiesced: {problem or 'the guest agent is not responding'}"
+    return Sent(problem, reply.result().full_read_reason)
 
 
 def _has_base(
@@ -189,22 +213,41 @@ async def _send_all(
     plan: Plan,
     boot_state: bytes,
     disks: Mapping[str, DiskReader],
+    *,
+    offers: Offers,
+    offered: Collection[str],
+    on_progress: Callable[[int], None],
 ) -> None:
     """Send the plan and all pieces, reading each piece while the previous piece is sent."""
+
+    async def deliver(piece: Piece, data: bytes) -> None:
+        if piece.disk in offered:
+            await offers.offer(piece, data)
+        else:
+            await connection.send(piece, data, timeout_seconds=STALL_SECONDS)
+
+    remaining_bytes = sum(map(_data_bytes, plan.extents.values()))
     await connection.send(plan, boot_state, timeout_seconds=STALL_SECONDS)
     ready: tuple[Piece, bytes] | None = None
     for key, parts in plan.extents.items():
         for batch in _batches(parts):
+            on_progress(remaining_bytes)
+            remaining_bytes -= _data_bytes(batch)
             next_piece = _start_task(_read_piece(key, disks[key], batch))
             try:
                 if ready is not None:
-                    await connection.send(*ready, timeout_seconds=STALL_SECONDS)
+                    await deliver(*ready)
                 ready = await next_piece
             finally:
                 await cancel_all(next_piece)
     if ready is not None:
-        await connection.send(*ready, timeout_seconds=STALL_SECONDS)
+        await deliver(*ready)
+    await offers.flush()
     await connection.send(End(), timeout_seconds=STALL_SECONDS)
+
+
+def _data_bytes(parts: Iterable[Extent]) -> int:
+    return extents.total_bytes(extent for extent in parts if not extent.zero)
 
 
 def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:

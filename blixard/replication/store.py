@@ -9,8 +9,8 @@ TPM state.
 from __future__ import annotations
 
 import asyncio
-import errno
 import math
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -22,31 +22,25 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Backend
-from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
-    PRIVATE_MODE,
-    commit_partial,
     file_errors,
-    make_directory,
-    partial_path,
     remove_directory,
 )
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
-from blixard.replication import boot, lending
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
+from blixard.replication import lending
 from blixard.replication.disks import ReplicaDisks
 from blixard.replication.health import ReplicaHealth
-from blixard.replication.index import ROOT_DISK_KEY, ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.promotion import Promotion, PromotionPolicy, PromotionProgress, needs_copy
 from blixard.replication.replica import Replica
-from blixard.replication.verifying import scrub_step, verify_all
+from blixard.replication.verifying import scrub_step
 
-_COPY_BYTES = 1 << 20
 _UUID_GLOB = "-".join("?" * count for count in (8, 4, 4, 4, 12))
 """Glob for replica directories. Other entries, such as lost+found, are ignored."""
 
@@ -67,7 +61,14 @@ class ReplicaStore:
     :param image_path: returns the path of a root disk's base image, given the image's SHA-256.
     """
 
-    def __init__(self, layout: Layout, backend: Backend, image_path: Callable[[str], Path]) -> None:
+    def __init__(
+        self,
+        layout: Layout,
+        backend: Backend,
+        image_path: Callable[[str], Path],
+        policy: PromotionPolicy | None = None,
+    ) -> None:
+        self._policy = policy or PromotionPolicy()
         self._layout = layout
         self._backend = backend
         self._image_path = image_path
@@ -220,7 +221,7 @@ class ReplicaStore:
                 if replica.index.whole is not None and replica.index.sealed is None:
                     await replica.check_structure(math.inf)
                     if request_scrub:
-                        await replica.save_health(replace(replica.health, verified_at=0.0))
+                        await replica.save_health(health_file.with_routine_scrub(replica.health))
 
     async def scrub(self, uuid: str, budget_bytes: int) -> int:
         """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
@@ -266,18 +267,29 @@ class ReplicaStore:
                 await in_thread(partial(remove_directory, replica.directory))
                 self._damage.pop(uuid, None)
 
-    async def promote(self, vm: VmRecord, volumes: Collection[str]) -> ReplicaCheckpoint:
+    async def promote(
+        self,
+        vm: VmRecord,
+        volumes: Collection[str],
+        *,
+        read_only: Collection[str] = (),
+        may_verify_later: bool = False,
+        progress: PromotionProgress | None = None,
+    ) -> ReplicaCheckpoint:
         """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
-        The replica is verified first. A replica that is marked as damaged is still promoted if it
-        passes, because the read error that caused the mark may have been transient. Everything is
-        durable on return. The call is idempotent, so repeat it after a crash or an error.
+        The replica is checked first. A replica that is marked as damaged is still promoted if all
+        its data is intact, because the read error that caused the mark may have been transient.
+        Everything is durable on return. The call is idempotent, so repeat it after a failure.
 
         The promotion also fences the VM's previous node: this store accepts new replication data
         for the VM only with a permit epoch above `vm.permit_epoch`.
 
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.
+        :param read_only: the UUIDs of the volumes that the guest cannot write.
+        :param may_verify_later: whether the data may be left unread, if the policy allows that. The
+            VM's directory then has the note of `blixard.replication.unverified`.
         :raises BlixardError: FAILED_PRECONDITION if there is no complete replica, it is damaged, or
             a file exists at a disk's destination; RESOURCE_EXHAUSTED for a full disk.
         """
@@ -290,62 +302,20 @@ class ReplicaStore:
                 raise BlixardError(Code.FAILED_PRECONDITION, why)
             if replica.index.handed:
                 return point
-            destinations = {ROOT_DISK_KEY: self._layout.vm(vm.uuid).disk}
-            destinations |= {
-                volume: self._layout.volume(volume) for volume in point.volumes if volume in volumes
-            }
-            if replica.index.sealed is None:
-                await in_thread(partial(_check_destinations_free, destinations.values()))
-                async with self.mark_if_damaged(replica):
-                    await verify_all(replica, point)
-                await replica.save(replace(replica.index, arriving=None, sealed=vm.permit_epoch))
-            await in_thread(
-                partial(self._install_files, vm, replica.directory, point, destinations)
+            promotion = Promotion(
+                replica, point, vm, volumes, self._layout, progress or PromotionProgress()
             )
+            if replica.index.sealed is None:
+                may_defer = may_verify_later and vm.uuid not in self._damage
+                async with self.mark_if_damaged(replica):
+                    await promotion.check(self._policy if may_defer else None)
+                await replica.save(replace(replica.index, arriving=None, sealed=vm.permit_epoch))
+            await promotion.install(read_only)
             await replica.save(replace(replica.index, handed=True))
             return point
 
-    def _install_files(
-        self, vm: VmRecord, directory: Path, point: ReplicaCheckpoint, destinations: dict[str, Path]
-    ) -> None:
-        for key, destination in destinations.items():
-            source = directory / point.disks[key].file
-            if source.exists():
-                make_directory(destination.parent)
-                _move_file(source, destination)
-            elif not destination.exists():
-                raise ReplicaDamagedError(source, "is missing")
-            sync_directory(destination.parent)
-        state, files = boot.read(directory, point), self._layout.vm(vm.uuid)
-        nvram_tpm.write(files, state, secure_boot=vm.spec.secure_boot)
-
-
-def _check_destinations_free(destinations: Collection[Path]) -> None:
-    for destination in destinations:
-        if destination.exists():
-            why = (
-                f"cannot promote the replica: {destination} already exists and will not be "
-                "overwritten"
-            )
-            raise BlixardError(Code.FAILED_PRECONDITION, why)
-
-
-def _move_file(source: Path, destination: Path) -> None:
-    """Move a file. Across file systems it is copied, and zeros become holes."""
-    try:
-        source.rename(destination)
-    except OSError as error:
-        if error.errno != errno.EXDEV:
-            raise
-    else:
-        return
-    partial_path(destination).touch(PRIVATE_MODE)
-    with source.open("rb") as old, partial_path(destination).open("wb") as new:
-        while data := old.read(_COPY_BYTES):
-            if data.count(0) == len(data):
-                new.seek(len(data), 1)
-            else:
-                new.write(data)
-        new.truncate()
-    commit_partial(destination)
-    source.unlink()
+    def full_read_reason(self, replica: Replica) -> str:
+        """Return why a promotion would read all data of a loaded replica, or ''. Blocking."""
+        if replica.index.whole is not None and needs_copy(self._layout, replica.index.whole):
+            return "the replicas are on a separate file system"
+        return self._policy.full_check_reason(replica.health, time.time())

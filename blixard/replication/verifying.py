@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -22,7 +23,7 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, StoredD
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.replication.checksums import ZERO_BLOCK_CHECKSUM, ChecksumFile, checksum
-from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.index import DiskFile, ReplicaCheckpoint, ReplicaDamagedError
 from blixard.replication.replica import Replica
 
 _WINDOW_BYTES = 1 << 30
@@ -38,8 +39,34 @@ async def verify_all(replica: Replica, point: ReplicaCheckpoint) -> None:
     :raises ReplicaDamagedError: if the replica is damaged.
     """
     await replica.merge(math.inf)
+    await verify_data(replica, point)
+
+
+async def verify_data(
+    replica: Replica,
+    point: ReplicaCheckpoint,
+    on_progress: Callable[[int], None] = lambda count: None,
+) -> None:
+    """Like `verify_all`, for a merged replica. `on_progress` is called with the bytes read."""
     for key in point.disks:
-        await _verify_disk(replica, point, key, 0, math.inf)
+        await _verify_disk(replica, point, key, 0, math.inf, on_progress=on_progress)
+
+
+async def verify_size(replica: Replica, disk_file: DiskFile) -> None:
+    """Compare only the virtual size of a disk with the index.
+
+    :raises ReplicaDamagedError: if the disk is too large.
+    """
+    path = replica.directory / disk_file.file
+    async with replica.disks.backend.read_disk(str(path)) as disk:
+        _check_size(path, disk, disk_file)
+
+
+def _check_size(path: Path, disk: StoredDisk, disk_file: DiskFile) -> None:
+    if disk.size_bytes > disk_file.size_bytes:  # a shorter disk grows at the next merge
+        raise ReplicaDamagedError(
+            path, f"contains a disk of {disk.size_bytes} bytes instead of {disk_file.size_bytes}"
+        )
 
 
 async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: int) -> int:
@@ -68,13 +95,21 @@ async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: i
             break
         health = replace(health, covered=health.covered | {disk.file})
     else:
-        health = replace(health, position=None, verified_at=time.time())
+        health = replace(
+            health, position=None, verified_at=time.time(), previously_verified_at=UNSET
+        )
     await replica.save_health(health)
     return read_bytes
 
 
 async def _verify_disk(
-    replica: Replica, point: ReplicaCheckpoint, key: str, start: int, budget_bytes: float
+    replica: Replica,
+    point: ReplicaCheckpoint,
+    key: str,
+    start: int,
+    budget_bytes: float,
+    *,
+    on_progress: Callable[[int], None] = lambda count: None,
 ) -> tuple[int, int]:
     """Verify from `start` until the budget is spent; return the offset reached and bytes read."""
     disk_file = point.disks[key]
@@ -83,17 +118,15 @@ async def _verify_disk(
         replica.disks.open_checksums(point, key) as checksums,
         replica.disks.backend.read_disk(str(path)) as disk,
     ):
-        if disk.size_bytes > disk_file.size_bytes:  # a shorter disk grows at the next merge
-            raise ReplicaDamagedError(
-                path,
-                f"contains a disk of {disk.size_bytes} bytes instead of {disk_file.size_bytes}",
-            )
-        verifier = _DiskVerifier(
+        _check_size(path, disk, disk_file)
+        verifier = DiskVerifier(
             path, disk, checksums, has_checksums=disk_file.file in replica.health.covered
         )
         try:
             while start < disk.size_bytes and verifier.read_bytes < budget_bytes:
+                read_before = verifier.read_bytes
                 start = await verifier.verify_window(start, budget_bytes)
+                on_progress(verifier.read_bytes - read_before)
         except BlixardError as error:
             if isinstance(error, ReplicaDamagedError) or error.code is not Code.FAILED_PRECONDITION:
                 raise
@@ -101,20 +134,27 @@ async def _verify_disk(
     return start if start < disk.size_bytes else disk_file.size_bytes, verifier.read_bytes
 
 
-class _DiskVerifier:
+class DiskVerifier:
     """Compares one disk with its checksums.
 
     If `has_checksums` is False, a missing checksum is computed and stored instead of being treated
-    as damage.
+    as damage. The `skipped` extents, which must be sorted, are not compared.
     """
 
     def __init__(
-        self, path: Path, disk: StoredDisk, checksums: ChecksumFile, *, has_checksums: bool
+        self,
+        path: Path,
+        disk: StoredDisk,
+        checksums: ChecksumFile,
+        *,
+        has_checksums: bool,
+        skipped: Sequence[Extent] = (),
     ) -> None:
         self._path = path
         self._disk = disk
         self._checksums = checksums
         self._has_checksums = has_checksums
+        self._skipped = skipped
         self.read_bytes = 0
 
     async def verify_window(self, start: int, budget_bytes: float) -> int:
@@ -145,9 +185,9 @@ class _DiskVerifier:
             *(extent for extent in allocated if not extent.zero),
             *(Extent(extent.offset, extent.length) for extent in over_image),
         ]
-        return recorded, extents.split_for_reading(
-            extents.align_to_blocks(parts, self._disk.size_bytes)
-        )
+        blocks = extents.align_to_blocks(parts, self._disk.size_bytes)
+        skipped = extents.within(self._skipped, start, length)
+        return recorded, extents.split_for_reading(extents.subtract(blocks, skipped))
 
     def _compare(
         self, batch: Sequence[Extent], data: Sequence[bytes], recorded: Mapping[int, bytes]

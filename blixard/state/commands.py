@@ -27,6 +27,7 @@ from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.state import audit_descriptions, disk_moves, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
@@ -41,7 +42,7 @@ from blixard.state.network import security_groups
 from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
-from blixard.state.replication import old_disks, split_brains
+from blixard.state.replication import old_disks, split_brains, verification
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
 from blixard.state.vm import lifecycle as vms
@@ -345,6 +346,13 @@ COMMANDS: Mapping[type, CommandSpec] = {
         disk_damage.audit_fields,
         permits.check_proposer,
         c.INTEGRITY_LEVEL,
+    ),
+    ReportVerification: CommandSpec(
+        verification.report,
+        verification.audit_resource,
+        verification.audit_fields,
+        permits.check_proposer,
+        c.BACKGROUND_VERIFICATION_LEVEL,
     ),
     recovery.RecoverVm: CommandSpec(
         failover.fail_over,

@@ -20,6 +20,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks
 from blixard.state.pools.disks import StoredDisk
+from blixard.state.replication.verification import is_verifying
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
 from blixard.state.vm.streaming import streaming_blocker
@@ -47,6 +48,8 @@ def move_blocker(state: ClusterState, disk: StoredDisk, vm: VmRecord | None) -> 
         return "the volume is being created or resized"
     if reason := disks.access_blocker(state, [disk.location.pool, disk.requested_pool], disk.node):
         return reason
+    if vm is not None and is_verifying(vm):  # A move would lose the record of the guest's writes.
+        return "the disks are being verified after a failover"
     return "" if vm is None else _vm_blocker(state, vm)
 
 

@@ -29,6 +29,7 @@ from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
+from blixard.model.verification import VerificationRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import (
     FAILOVER_CLEANUP_LEVEL,
@@ -361,6 +362,8 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
     if done.awaits_takeover is True:
         done = replace(done, awaits_takeover=False)
+    if body.unverified_bytes is not UNSET:
+        done = replace(done, verification=VerificationRecord(total_bytes=body.unverified_bytes))
     state = _transfer_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
     new = replace(
         replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1

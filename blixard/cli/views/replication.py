@@ -85,6 +85,8 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
     if status is not None:
         yield "copies", "; ".join(map(_format_replica, status.copies))
         yield "copies note", status.message
+        if status.verification is not None:
+            yield "verification", status.verification.message
 
 
 def _format_replica(replica: Standby) -> str:

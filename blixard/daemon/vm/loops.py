@@ -42,6 +42,7 @@ from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
+from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.ports import GuestPorts
@@ -81,6 +82,10 @@ class VmLoops:
         pools = PoolAccess(
             settings.node.name, layout, lambda: node.state, node.consensus.read_index
         )
+        promotion_policy = PromotionPolicy(
+            always_verify=settings.vm.verify_before_failover,
+            scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
+        )
         ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
@@ -95,7 +100,7 @@ class VmLoops:
             volumes=VolumeFiles(backend, pools),
             pools=pools,
             permits=self._permits,
-            replicas=ReplicaStore(layout, backend, images.path),
+            replicas=ReplicaStore(layout, backend, images.path, promotion_policy),
             fencing=fencing,
         )
         fencing.watch_work(lambda uuid: ports.vm_locks.lock(uuid).locked())

@@ -161,6 +161,12 @@ class CheckpointBackend(Protocol):
         failures.
         """
 
+    async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:
+        """Durably take a checkpoint of the disk files of a domain that is not defined yet.
+
+        No data is read. Any other checkpoints in the files are deleted.
+        """
+
     async def chains(self, uuid: str) -> frozenset[str]:
         """Return the chains for which the domain has checkpoints."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
@@ -38,6 +39,13 @@ def intersect(extents: Iterable[Extent], bounds: Iterable[Extent]) -> list[Exten
     """Return the parts of `extents` that lie within `bounds`."""
     merged = merge(extents)
     return _subtract_sorted(merged, subtract(merged, bounds))
+
+
+def within(ordered: Sequence[Extent], offset: int, length: int) -> list[Extent]:
+    """Like `intersect` with one range, but fast for many sorted and non-overlapping extents."""
+    first = bisect_right(ordered, offset, key=lambda extent: extent.offset + extent.length)
+    end = bisect_left(ordered, offset + length, key=lambda extent: extent.offset)
+    return intersect(ordered[first:end], [Extent(offset, length)])
 
 
 def align_to_blocks(extents: Iterable[Extent], size_bytes: int) -> list[Extent]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
-from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.layout import Layout, VmFiles
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
@@ -53,6 +53,19 @@ def set_aside(
                 remove(layout, key)
             return OldDisks((), 0)
         return OldDisks(paths, sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES)
+
+
+def identify(key: str, paths: Sequence[str], volumes: Mapping[str, str]) -> dict[str, Path]:
+    """Return the `paths` from `set_aside` by volume UUID. The root disk has the key ''."""
+    vm_directory, volume_directory = Layout(Path()).old_disk_directories(key)
+    endings = {"": VmFiles(vm_directory).disk}
+    endings |= {volume: volume_directory / f"{name}.qcow2" for volume, name in volumes.items()}
+    return {
+        volume: Path(path)
+        for volume, ending in endings.items()
+        for path in paths
+        if path.endswith(f"/{ending}")
+    }
 
 
 def remove(layout: Layout, key: str) -> None:

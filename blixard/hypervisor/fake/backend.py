@@ -25,7 +25,6 @@ from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.pools import FakePools
 from blixard.hypervisor.fake.power import FakePower
 from blixard.hypervisor.fake.snapshots import FakeSnapshots
-from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.fake.streaming import FakeStreaming
 from blixard.hypervisor.fake.update import (
     apply_live_changes,
@@ -113,7 +112,10 @@ class FakeBackend(
             self._inject_fault("define:commit", domain.uuid)
             size = await asyncio.to_thread(placeholder_bytes, Path(domain.overlay.path))
             record = msgspec.structs.replace(
-                existing or DomainRecord(domain=domain), domain=domain, disk_bytes=size, reverting=0
+                existing or await asyncio.to_thread(self._store.new_record, domain),
+                domain=domain,
+                disk_bytes=size,
+                reverting=0,
             )
             async with self._name_lock:
                 self._check_name(domain)

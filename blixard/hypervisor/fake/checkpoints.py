@@ -93,6 +93,15 @@ class FakeCheckpoints(FakeDomains):
                 uuid, self._take_checkpoint(uuid, chain, since, quiesce, hold)
             )
 
+    async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:
+        self._begin_call("begin_chain", check_uuid(uuid))
+
+        def save() -> None:
+            positions = {Path(path).name: (*DiskContent(path).position,) for path in paths}
+            self._store.save_initial_checkpoints(uuid, {checkpoint: positions})
+
+        await asyncio.to_thread(save)
+
     async def chains(self, uuid: str) -> frozenset[str]:
         self._begin_call("chains", check_uuid(uuid))
         return frozenset(map(chain_of, self._require_record(uuid).checkpoints))

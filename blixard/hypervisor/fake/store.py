@@ -12,6 +12,7 @@ from blixard.hypervisor.host.files import file_errors, make_directory, write_pri
 from blixard.model.errors import BlixardError, Code
 
 _SUFFIX = ".json"
+Checkpoints = dict[str, dict[str, tuple[int, int]]]
 
 
 class DomainRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +35,7 @@ class DomainRecord(msgspec.Struct, frozen=True, kw_only=True):
     disk_bytes: int = 0
     boot_revision: int = 0
     reverting: int = 0
-    checkpoints: dict[str, dict[str, tuple[int, int]]] = {}
+    checkpoints: Checkpoints = {}
 
 
 class FakeStore:
@@ -60,7 +61,20 @@ class FakeStore:
         """Delete a domain's record durably."""
         with file_errors("removing a fake domain"):
             self._path(uuid).unlink(missing_ok=True)
+            self._checkpoints_path(uuid).unlink(missing_ok=True)
             sync_directory(self._root)
+
+    def save_initial_checkpoints(self, uuid: str, checkpoints: Checkpoints) -> None:
+        """Store the checkpoints that a domain has when it is defined."""
+        with file_errors("saving fake checkpoints"):
+            write_private(self._checkpoints_path(uuid), msgspec.json.encode(checkpoints))
+
+    def new_record(self, domain: Domain) -> DomainRecord:
+        """Return the record of a domain that is defined for the first time."""
+        path = self._checkpoints_path(domain.uuid)
+        with file_errors("reading fake checkpoints"):
+            saved = path.read_bytes() if path.exists() else b"{}"
+        return DomainRecord(domain=domain, checkpoints=msgspec.json.decode(saved, type=Checkpoints))
 
     def log_output(self, domain: Domain, data: bytes) -> None:
         """Append a guest's output to its console log."""
@@ -81,6 +95,9 @@ class FakeStore:
             Path(domain.console_log).open("a", encoding="utf-8") as log,
         ):
             log.writelines(line + "\n" for line in lines)
+
+    def _checkpoints_path(self, uuid: str) -> Path:
+        return self._root / f"{uuid}.checkpoints"
 
     def _path(self, uuid: str) -> Path:
         return self._root / (uuid + _SUFFIX)

@@ -18,6 +18,8 @@
           snapshots.note       the snapshots' metadata, moved out of libvirt for a live migration
           move.note            the guest is paused to switch a disk to another storage pool
           base.note            the name of the base image, if the root disk is in a storage pool
+          verify.note          the disks that have yet to be verified after a failover, with their
+          verify-<disk>.sums   block checksums; see blixard.replication.unverified
           seed.iso             the cloud-init seed
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
@@ -103,6 +105,7 @@ class VmFiles:
     merge_note = _File(_MERGE_NOTE)
     rollback_note = _File(_ROLLBACK_NOTE)
     snapshot_note = _File(_SNAPSHOT_NOTE)
+    verify_note = _File("verify.note")
     seed = _File("seed.iso")
     console_log = _File("console.log")
     nvram = _File("nvram.fd")
@@ -119,6 +122,10 @@ class VmFiles:
     def changes(self, disk: Path) -> Path:
         """Return the path of the copy of the changed blocks of a stopped guest's disk."""
         return self.directory / f"{_CHANGES_PREFIX}{disk.name}"
+
+    def checksums(self, disk_key: str) -> Path:
+        """Return the path of the block checksums of a disk that was promoted from a replica."""
+        return self.directory / f"verify-{disk_key}.sums"
 
     def overlays(self) -> list[Path]:
         """Return the temporary overlays that exist. This call blocks."""

@@ -215,6 +215,7 @@ class LibvirtBackend:
     def _bind_checkpoints(self, checkpoints: CheckpointCalls) -> None:
         self.checkpoint = checkpoints.checkpoint
         self.chains = checkpoints.chains
+        self.begin_chain = checkpoints.begin_chain
         self.delete_chain = checkpoints.delete_chain
         self.create_volume_from_image = checkpoints.create_volume_from_image
         self.write_disk = checkpoints.write_disk

@@ -51,6 +51,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
@@ -821,6 +822,7 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ReportVerification
     | ha.RenewLease
     | ha.ArmVms
     | ha.DisarmVms

@@ -33,6 +33,7 @@ from blixard.reconcile.migration.target import (
     advance_migration,
     remove_stale_sockets,
 )
+from blixard.reconcile.migration.verification_wait import wait_for_verification
 from blixard.reconcile.vm.pool_files import discard_root_disk
 
 _log = structlog.get_logger(__name__)
@@ -286,6 +287,8 @@ class _Participant:
             ).run()
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+        if await wait_for_verification(self._ports, operation, vm):
+            return
         if not self._has_slot:
             message = f"queued behind other migrations to {operation.target}"
             if self._slots.locked() and operation.message != message:

@@ -27,6 +27,7 @@ from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
+from blixard.state.replication.verification import needs_other_copies
 
 _log = structlog.get_logger(__name__)
 
@@ -185,6 +186,11 @@ class OldDiskLoop:
             await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, old_disk: OldDiskRecord) -> None:
+        # The old disk may be the only intact copy until the VM's new disks are verified.
+        async for _ in self._ports.watch():
+            vm = self._ports.state().vms.get(old_disk.vm)
+            if vm is None or not needs_other_copies(vm):
+                break
         pools = self._ports.pools
         required = await pools.require_local_layouts(old_disk.paths)
         # Also clean the other available pools, because an interrupted disk move can leave a

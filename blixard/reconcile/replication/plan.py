@@ -12,6 +12,7 @@ from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.pools.disks import node_blocker
+from blixard.state.replication.verification import is_verifying
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.permits import busy_message
 
@@ -67,11 +68,12 @@ def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
 def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
     """Return whether updates of a replica are suspended.
 
-    Updates are suspended in three cases: the replica is current; the VM's disks are damaged, so an
-    update would copy the damage; or the VM's node or the replica node still lacks the base image.
+    Updates are suspended in three cases: the replica is current; the VM's disks are damaged or not
+    verified yet, so an update could copy damage; or the VM's node or the replica node still lacks
+    the base image.
     """
     awaits_image = vm.report.streaming is True or lacks_image(state, vm, replica.node)
-    return is_current(vm, replica) or bool(known_damage(vm)) or awaits_image
+    return is_current(vm, replica) or bool(known_damage(vm)) or is_verifying(vm) or awaits_image
 
 
 def replica_error_after(replica: StandbyRecord, failure: str) -> str:
@@ -107,7 +109,14 @@ def is_report_urgent(reported: Sequence[StandbyRecord], current: Sequence[Standb
     """
 
     def significant_fields(replica: StandbyRecord) -> tuple[object, ...]:
-        return replica.node, replica.is_whole, replica.epoch, replica.at_rest, replica.volumes
+        return (
+            replica.node,
+            replica.is_whole,
+            replica.epoch,
+            replica.at_rest,
+            replica.volumes,
+            replica.remaining_bytes,
+        )
 
     return set(map(significant_fields, reported)) != set(map(significant_fields, current))
 

@@ -14,11 +14,13 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.replication import plan
@@ -29,6 +31,7 @@ from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
 from blixard.scheduler.replication.targets import choose_replica_nodes
 from blixard.state.liveness import unreachable_since
+from blixard.state.replication.verification import is_verifying
 from blixard.state.vm.disk_damage import known_damage
 
 _log = structlog.get_logger(__name__)
@@ -36,6 +39,8 @@ _log = structlog.get_logger(__name__)
 REPORT_BATCH_SECONDS = 10.0
 """How long to wait for a slower replica node, so that one command reports all replicas."""
 REPORT_SECONDS = 10.0
+PROGRESS_SECONDS = 10.0
+"""How often a long transfer reports the amount of data that remains."""
 _REPORT_AFTER_CONFLICTS = 3
 """The number of consecutive conflicts after which an error is reported.
 
@@ -157,9 +162,9 @@ class Replicator:
         nodes = choose_replica_nodes(
             self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms()
         )
-        if known_damage(vm) and vm.spec.protect.copies:
-            # The VM's disks are damaged, so no other node could get a replica now. Keep the current
-            # replica nodes, even those whose replica is damaged.
+        if (known_damage(vm) or is_verifying(vm)) and vm.spec.protect.copies:
+            # The VM's disks may be damaged, so no other node could get a replica now. Keep the
+            # current replica nodes, even those whose replica is damaged.
             nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
         await self._drop_replica_nodes(self._replica_states.keys() - nodes)
         for node in nodes:
@@ -225,10 +230,20 @@ class Replicator:
         self, vm: VmRecord, replica_state: _ReplicaState, replica: StandbyRecord, flush_request: int
     ) -> None:
         ports, replication_connection = self._ports, None
+        replica, progress_at = replace(replica, remaining_bytes=UNSET), math.inf
+        has_level = ports.vms.state().level >= BACKGROUND_VERIFICATION_LEVEL
 
         def on_replica_status(point: ReplicaCheckpoint | None, size_bytes: int) -> None:
             nonlocal replica
             replica = _with_checkpoint(replica, point, size_bytes)
+
+        def on_progress(remaining_bytes: int) -> None:
+            nonlocal progress_at
+            progress_at = min(progress_at, self._now() + PROGRESS_SECONDS)
+            if has_level and self._now() >= progress_at:
+                progress_at = math.inf
+                replica_state.latest_record = replace(replica, remaining_bytes=remaining_bytes)
+                self.wake()
 
         try:
             async with self._slots(replica):
@@ -237,16 +252,22 @@ class Replicator:
                     replica.node, vm.uuid, vm.permit_epoch
                 ) as connection:
                     replication_connection = ReplicationConnection(connection, replica.node)
-                    freeze_problem = await send(
+                    sent = await send(
                         replication_connection,
                         ports.vms.backend,
                         vm,
                         now_ms=ports.now_ms,
                         on_replica_state=on_replica_status,
+                        on_progress=on_progress,
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             is_at_rest = has_all_volumes and observed is not None and is_off(observed)
-            replica = replace(replica, error=freeze_problem, at_rest=vm.rest if is_at_rest else "")
+            replica = replace(
+                replica,
+                error=sent.freeze_problem,
+                at_rest=vm.rest if is_at_rest else "",
+                full_read_reason=(sent.full_read_reason or UNSET) if has_level else UNSET,
+            )
             if not has_all_volumes and replica_state.early_retries < _EARLY_RETRIES_MAX:
                 replica_state.early_retries += 1
                 replica_state.retry_at = self._now() + plan.retry_seconds(

@@ -22,6 +22,7 @@ from blixard.reconcile.replication.plan import (
 )
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.replicator import Replicator
+from blixard.reconcile.replication.verification_loop import VerificationLoop
 from blixard.reconcile.vm.disk_checks import check_suspects
 from blixard.reconcile.vm.plan import is_off
 
@@ -62,7 +63,10 @@ class ReplicationSourceLoop:
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
         checks = check_suspects(self._ports.vms)
-        for work in (self._watch_state(), self._resync_periodically(), checks):
+        verification = VerificationLoop(
+            self._ports, self._wait_for_failover_starts, on_failure=self._on_failure
+        )
+        for work in (self._watch_state(), self._resync_periodically(), checks, verification.run()):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:
@@ -159,7 +163,7 @@ class ReplicationSourceLoop:
             yield
 
     async def _wait_for_failover_starts(self) -> None:
-        """Let failed-over guests start first: an initial transfer competes for CPU and disks."""
+        """Let failed-over guests start first: reading whole disks competes for CPU and IO."""
         ports = self._ports.vms
 
         def is_start_pending() -> bool:

@@ -16,6 +16,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import LoseStandby
+from blixard.reconcile.replication.old_disk_bases import old_disk_bases
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
 from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
@@ -133,11 +134,18 @@ class ReplicationTargetLoop:
             if not self._is_assigned(uuid):
                 self._wakeup.set()
 
+        async def work() -> None:
+            await receive(
+                replication_connection,
+                self._ports.replicas,
+                uuid,
+                epoch,
+                check_permit=check_permit,
+                old_disks=await old_disk_bases(self._ports, uuid),
+            )
+
         replication_connection = ReplicationConnection(connection, peer)
-        work = receive(
-            replication_connection, self._ports.replicas, uuid, epoch, check_permit=check_permit
-        )
-        task = spawn(work, name=f"replica of {uuid}", on_failure=self._on_failure)
+        task = spawn(work(), name=f"replica of {uuid}", on_failure=self._on_failure)
         self._transfers[task] = replication_connection
         task.add_done_callback(on_done)
 

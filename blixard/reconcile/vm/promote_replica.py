@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from functools import partial
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL, ReportVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
 from blixard.reconcile.vm.takeover import take_over
+from blixard.replication import unverified
+from blixard.replication.promotion import PromotionProgress
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import old_files_blocker
+from blixard.state.replication.verification import describe_progress
 from blixard.state.tables.operations import leftover_operation
+
+PROGRESS_SECONDS = 3.0
 
 
 def has_old_files(state: ClusterState, uuid: str, node: str) -> bool:
@@ -47,14 +61,14 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     :raises BlixardError: if the replica is incomplete or damaged, or the disk is full.
     """
     assert record.recovery, "a failover is in progress"
-    all_volumes, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
+    note, copy_at_ms = None, record.recovery.copy_at_ms
     try:
         if record.location.is_shared:
             await take_over(ports, record)
         else:
             async with ports.images.hold(record.image_sha256):
-                volumes = [all_volumes[disk.volume].uuid for disk in record.spec.disks]
-                copy_at_ms = (await ports.replicas.promote(record, volumes)).taken_at_ms
+                copy_at_ms = await _promote_with_progress(ports, record)
+            note = await in_thread(partial(unverified.read, ports.files(record.uuid)))
     except BlixardError as error:
         if not record.deleting:
             action = "take the VM over" if record.location.is_shared else "promote the VM's replica"
@@ -62,8 +76,43 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
             raise BlixardError(error.code, why) from error
     await report_damage(ports, record, ())  # the damaged disks stayed on the old node
     await ports.propose(
-        FinishRecovery(uuid=record.uuid, epoch=record.permit_epoch, copy_at_ms=copy_at_ms)
+        FinishRecovery(
+            uuid=record.uuid,
+            epoch=record.permit_epoch,
+            copy_at_ms=copy_at_ms,
+            unverified_bytes=UNSET if note is None else note.total_bytes,
+        )
     )
+
+
+async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int:
+    """Promote the replica, show long steps in the VM's status, and return the checkpoint's time."""
+    state, progress = ports.state(), PromotionProgress()
+    volumes = {state.volumes[disk.volume].uuid: disk for disk in record.spec.disks}
+    work = ports.replicas.promote(
+        record,
+        volumes,
+        read_only={uuid for uuid, disk in volumes.items() if disk.read_only},
+        may_verify_later=state.level >= BACKGROUND_VERIFICATION_LEVEL
+        and bool(record.spec.protect.copies),
+        progress=progress,
+    )
+    task, reported = spawn(work, name="promotion", on_failure=lambda error: None), ""
+    try:
+        while True:
+            await asyncio.wait([task], timeout=PROGRESS_SECONDS)
+            if task.done():
+                return task.result().taken_at_ms
+            message = f"promoting the replica: {progress.step}"
+            if progress.total_bytes:
+                message += f": {describe_progress(progress.done_bytes, progress.total_bytes)}"
+            if message != reported:
+                with suppress(BlixardError):
+                    report = replace(record.report, message=message)
+                    await ports.propose(ReportVm(uuid=record.uuid, report=report))
+                    reported = message
+    finally:
+        await cancel_and_wait(task)
 
 
 async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> None:

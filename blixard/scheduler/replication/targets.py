@@ -28,6 +28,7 @@ from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.network.usage import networks_on
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import capacity
+from blixard.state.replication.old_disks import newest_old_disk
 
 REPLACE_UNREACHABLE_MS = 600_000
 """How long a replica node may be unreachable before it is replaced. Longer than a reboot."""
@@ -47,6 +48,7 @@ class _Rank(NamedTuple):
     new: bool
     cordoned: bool
     lacks_memory: bool
+    lacks_old_disk: bool
     replica_count: int
     tiebreak: bytes
 
@@ -138,6 +140,7 @@ def _best_replica_nodes(
             cordoned=node in state.cordons,
             lacks_memory=replica is None
             and bool(capacity.capacity_blocker(state, node, vm, on=True)),
+            lacks_old_disk=replica is None and newest_old_disk(state, vm.uuid, node) is None,
             replica_count=len(state.replicas_by_node.get(node, ())),
             tiebreak=hashlib.sha256(f"{vm.uuid}/{node}".encode()).digest(),
         )

@@ -5,11 +5,18 @@ from __future__ import annotations
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protection, Standby, StandbyRecord
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.verification import Verification
 from blixard.reconcile.replication.plan import is_current, lacks_image
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
 from blixard.scheduler.replication.targets import replica_placement_warning
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
+from blixard.state.replication.verification import (
+    describe_verification,
+    is_verifying,
+    verification_of,
+)
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -21,7 +28,8 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
         return None
     replicas = tuple(_replica_view(vm, replica, state, now_ms) for replica in vm.kept_standbys)
     reasons = (f"{replica.node}: {replica.message}" for replica in replicas if replica.message)
-    notes = (*reasons, *cordoned_replica_notes(state, vm))
+    waiting = f"replication is waiting: {describe_verification(vm)}" if is_verifying(vm) else ""
+    notes = (waiting, *reasons, *cordoned_replica_notes(state, vm))
     return Protection(
         copies=replicas,
         taken_at_ms=max((replica.taken_at_ms for replica in replicas), default=0),
@@ -30,6 +38,18 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
         message="; ".join(
             filter(None, (*notes, replica_placement_warning(state, vm) if wanted else ""))
         ),
+        verification=_verification_view(vm),
+    )
+
+
+def _verification_view(vm: VmRecord) -> Verification | None:
+    if (record := verification_of(vm)) is None:
+        return None
+    return Verification(
+        state=record.state,
+        verified_bytes=record.verified_bytes,
+        total_bytes=record.total_bytes,
+        message=describe_verification(vm),
     )
 
 
@@ -96,7 +116,13 @@ def _replica_message(
         return reason
     if known_damage(vm):
         return "replication is suspended, because a disk of the VM is damaged"
-    return _lag_reason(vm, replica, state) if late else replica.error
+    if is_verifying(vm):
+        return "the replica is kept unchanged until the VM's disks are verified"
+    message = _lag_reason(vm, replica, state) if late else replica.error
+    if replica.remaining_bytes and not unreachable_since(state, vm.node):
+        remaining = format_bytes(replica.remaining_bytes)
+        return f"{message or 'a transfer is in progress'} ({remaining} left)"
+    return message
 
 
 def _lag_reason(vm: VmRecord, replica: StandbyRecord, state: ClusterState) -> str:

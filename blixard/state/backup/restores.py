@@ -156,7 +156,7 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             platform=old.platform,
             epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
             home=old.home,
-            recovery=old.recovery,
+            recovery=old.recovery and replace(old.recovery, verification=UNSET),
             root_location=DiskLocation(
                 obsolete=old.location.pool or None, turn=old.location.turn + 1
             )

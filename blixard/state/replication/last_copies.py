@@ -10,6 +10,7 @@ from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.replication.verification import corrupt_disks, is_verifying
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 
 
@@ -52,6 +53,8 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
         return f"the VM has failed on node {vm.node}"
     if vm.recovering:
         return f"its failover to node {vm.node} is not complete"
+    if is_verifying(vm):
+        return f"node {vm.node} is still verifying its disks after a failover"
     for disk in vm.spec.disks:
         if state.volumes[disk.volume].state is VolumeState.FAILED:
             return f"its volume {disk.volume} has failed"
@@ -62,7 +65,7 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
     Those disks are either a replica or an old disk. An old disk counts until the VM's failover is
-    complete.
+    complete, and if the promoted replica has turned out to be damaged.
     """
     reasons = {
         vm.name: reason
@@ -73,6 +76,6 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
         vm = state.vms.get(old.vm)
         if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
             continue
-        if vm.recovering:
+        if vm.recovering or corrupt_disks(vm):
             reasons[vm.name] = disks_at_risk_reason(state, vm)
     return reasons

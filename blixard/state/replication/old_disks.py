@@ -64,6 +64,16 @@ def old_files_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     return ""
 
 
+def newest_old_disk(state: ClusterState, uuid: str, node: str) -> OldDiskRecord | None:
+    """Return the last old disk that a VM left on `node`, unless it is being deleted."""
+    found = (
+        old_disk
+        for old_disk in state.old_disks.values()
+        if (old_disk.vm, old_disk.node) == (uuid, node) and not old_disk.deleting
+    )
+    return max(found, key=lambda old_disk: old_disk.at_ms, default=None)
+
+
 def state_of(state: ClusterState, old_disk: OldDiskRecord) -> OldDiskState:
     """Return the old disk's state as the API reports it."""
     if old_disk.node not in state.nodes:

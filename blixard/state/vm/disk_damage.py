@@ -16,6 +16,7 @@ from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDam
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replication.verification import corrupt_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
@@ -44,9 +45,10 @@ def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
     A detached volume no longer counts, and neither do the disks that a failover is replacing.
     """
     if vm.disk_damage is UNSET or vm.recovering:
-        return ()
+        return corrupt_disks(vm)
     attached = {"", *(disk.volume for disk in vm.spec.disks)}
-    return tuple(damage for damage in vm.disk_damage if damage.volume in attached)
+    structural = (damage for damage in vm.disk_damage if damage.volume in attached)
+    return (*structural, *corrupt_disks(vm))
 
 
 def describe_damage(disks: Iterable[DiskDamageRecord]) -> str:

@@ -63,6 +63,7 @@ from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
+from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
@@ -238,7 +239,12 @@ class Host:
             volumes=VolumeFiles(self.backend, pools),
             pools=pools,
             permits=self.permits,
-            replicas=ReplicaStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
+            replicas=ReplicaStore(
+                self.layout,
+                self.backend,
+                lambda _: self.root.parent / "tiny",
+                PromotionPolicy(scrub_interval_seconds=self.scrub_interval_seconds),
+            ),
         )
         self.replicas = ports.replicas
         self.vm_locks = ports.vm_locks

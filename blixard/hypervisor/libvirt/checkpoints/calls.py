@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, StoredDisk
+from blixard.hypervisor.disks import bitmap_files
 from blixard.hypervisor.disks.check import find_damage
 from blixard.hypervisor.disks.checkpoint_names import check_chain
 from blixard.hypervisor.disks.flatten import flatten_into
@@ -26,6 +27,12 @@ class CheckpointCalls:
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
     ) -> AbstractAsyncContextManager[CheckpointExport]:
         return self._exports.checkpoint(check_uuid(uuid), check_chain(chain), since, quiesce)
+
+    async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:
+        for path in paths:
+            file = Path(check_path("path", path))
+            await bitmap_files.drop(file, bitmap_files.is_checkpoint_bitmap)
+            await bitmap_files.add(file, checkpoint)
 
     async def chains(self, uuid: str) -> frozenset[str]:
         return await self._exports.chains(check_uuid(uuid))
