@@ -19,20 +19,32 @@ class PoolCalls(Calls):
         fields: Iterable[str] = (),
         create_only: bool = False,
         dry_run: bool = False,
+        expect_revision: int = 0,
     ) -> r.PoolReply:
         """Create or change a storage pool.
 
         :param fields: the fields of `spec` to apply. By default, all fields apply.
         :param create_only: fail with ALREADY_EXISTS if the pool exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetPoolRequest(
-            spec=spec, update_mask=tuple(fields), create_only=create_only, dry_run=dry_run
+            spec=spec,
+            update_mask=tuple(fields),
+            create_only=create_only,
+            dry_run=dry_run,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.PoolReply)
 
-    async def delete_pool(self, name: str, *, dry_run: bool = False) -> r.PoolReply:
-        """Delete a storage pool that holds no disk."""
-        return await self._unary(r.DeletePoolRequest(name=name, dry_run=dry_run), r.PoolReply)
+    async def delete_pool(
+        self, name: str, *, tenant: str = "", dry_run: bool = False
+    ) -> r.PoolReply:
+        """Delete a storage pool that holds no disk.
+
+        :param tenant: fail unless the pool belongs to this tenant.
+        """
+        request = r.DeletePoolRequest(name=name, dry_run=dry_run, tenant=tenant)
+        return await self._unary(request, r.PoolReply)
 
     async def pool(self, name: str) -> Pool:
         """Return a storage pool."""

@@ -51,6 +51,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
@@ -180,6 +181,8 @@ NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18
 """Feature level that adds security groups."""
+AUDIT_OWNERS_LEVEL = 19
+"""Feature level from which audit records name the tenant of a network, a pool or an old disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19
@@ -819,6 +822,7 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ReportVerification
     | ha.RenewLease
     | ha.ArmVms
     | ha.DisarmVms

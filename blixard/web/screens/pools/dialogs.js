@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { ChangeDialog, Checkbox, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { parseInlinePairs, parseSize } from "../../lib/parse.js";
 
 /** @typedef {Schema<"PoolSpec">} Spec */
 
@@ -16,9 +17,9 @@ const words = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 /** Returns the sizes in MiB, or null if an entry is malformed. @param {string} text */
 function parseQuotas(text) {
-  const entries = words(text).map((entry) => /^([^=]+)=(\d+(?:\.\d+)?)$/.exec(entry));
-  if (entries.includes(null)) return null;
-  return Object.fromEntries(entries.map((entry) => [entry?.[1], Math.ceil(Number(entry?.[2]) * 1024)]));
+  const pairs = parseInlinePairs(text);
+  const sizes = Object.entries(pairs ?? {}).map(([tenant, size]) => [tenant, parseSize(size, 1024).value]);
+  return pairs && sizes.every(([, mib]) => typeof mib === "number") ? Object.fromEntries(sizes) : null;
 }
 
 /**
@@ -33,8 +34,9 @@ function requestFor(spec, old) {
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
-/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a pool. */
-export function PoolDialog({ old, onClose }) {
+/** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a pool. */
+export function PoolDialog({ base, onClose }) {
+  const old = base?.spec;
   const [values, setValues] = useState(old ?? BLANK);
   const [nodes, setNodes] = useState(values.nodes.join(", "));
   const sizes = Object.entries(values.quotas_mib).map(([tenant, mib]) => `${tenant}=${Number(mib) / 1024}`);
@@ -54,14 +56,14 @@ export function PoolDialog({ old, onClose }) {
     <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />`;
   return html`<${ChangeDialog} kind="pool.set" title=${old ? `Edit ${old.name}` : "Create a pool"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${spec?.name && spec.path ? requestFor(spec, old) : null}
-    success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
+    base=${base} success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
     ${!old && identity}
     <div class="form-row">
       <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />
       <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
     </div>
     <${TextField} label="Quotas in GiB" name="spec.quotas_mib" value=${quotas} onChange=${setQuotas} placeholder="acme=500, *=100"
-      error=${!quotas_mib && "Write each quota as TENANT=GIB."} hint="* applies to tenants without their own quota." />
+      error=${!quotas_mib && "Write each quota as TENANT=SIZE, such as acme=500 or acme=1.5TiB."} hint="* applies to tenants without their own quota." />
   <//>`;
 }
 
