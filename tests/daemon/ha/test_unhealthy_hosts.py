@@ -42,8 +42,9 @@ class Hosts:
 
     def backend(self, node: str) -> FakeBackend:
         runtime = self.daemons[node].runtime
-        assert runtime is not None and isinstance(runtime.node_ctx.hypervisor, FakeBackend)
-        return runtime.node_ctx.hypervisor
+        backend = runtime and runtime.node_ctx.hypervisor()
+        assert isinstance(backend, FakeBackend)
+        return backend
 
     async def until_faults(self, name: str, *faults: str) -> None:
         await until(

@@ -47,7 +47,9 @@ STORAGE: dict[str, Change] = {
 ACTIVITIES: dict[str, Change] = {
     "idle": lambda cluster: None,
     "failing over": fail_over_to_n1,
-    "deleting": lambda cluster: cluster.commit(c.DeleteVm(uuid="web")),
+    "deleting": lambda cluster: cluster.commit(
+        c.DeleteVm(uuid="web", stop_force=True, stop_timeout_seconds=0)
+    ),
     "migrating": lambda cluster: cluster.commit(
         c.BeginMigration(
             operation=migration_record("1", "web", source="n1", target="n2"), expect_revision=1
