@@ -22,6 +22,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.requests import WatchKind
+from blixard.model.schedule import BackupScheduleSpec, DropSchedule, PutSchedule
 from blixard.model.tenant import SHARED
 from blixard.model.vm_recovery import DeleteOldDisk
 from blixard.services.watch.differences import changed_keys, changed_topics
@@ -63,7 +64,7 @@ TABLES = {
     # A token can have several tenants, which its audit record lists as fields.
     "tokens": Table("tokens", None, "blixard.services.access.delegation"),
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
-    **dict.fromkeys(("nodes", "rooms", "cordons"), Table("nodes")),
+    **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
     **{name: Table(name) for name in ("members", "enrolments", "policies", "bmcs")},
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
@@ -98,6 +99,8 @@ def steps() -> list[Step]:
             DropNetwork(name="reserved"),
             PutPool(spec=PoolSpec(name="reserved", path="/mnt/shop", tenant="shop"), id="ab" * 8),
             DropPool(name="reserved"),
+            PutSchedule(spec=BackupScheduleSpec(name="reserved"), tenant="shop", uuid="reserved"),
+            DropSchedule(name="reserved", expect_revision=1),
         )
     ]
     state, found = ClusterState(), []
@@ -109,7 +112,7 @@ def steps() -> list[Step]:
 
 
 def changing(steps: list[Step], name: str) -> list[Step]:
-    return [step for step in steps if getattr(step.before, name) != getattr(step.after, name)]
+    return [step for step in steps if getattr(step.before, name) is not getattr(step.after, name)]
 
 
 def test_every_field_is_declared() -> None:
