@@ -64,7 +64,7 @@ async def test_only_the_owner_changes_and_deletes(node: InProcessNode) -> None:
     await node.upload(b"a" * 512, name="a", tenant="shop")
     await send(node, r.CreateVolumeRequest(name="data", size_mib=1), "shop")
     await send(node, r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="a")), "shop")
-    await node.propose(PutSchedule(spec=SCHEDULE, tenant="shop", author="", expect_revision=0))
+    await node.propose(PutSchedule(spec=SCHEDULE, tenant="shop", uuid="a"))
     await node.propose(PutNetwork(spec=NetworkSpec(name="a", tenant="shop")))
     pool = PoolSpec(name="a", path=str(node.root / "pool"), tenant="shop")
     await node.propose(PutPool(spec=pool, id="ab" * 8))
