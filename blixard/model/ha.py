@@ -65,6 +65,9 @@ class VmHa(Value, frozen=True):
     `target` is the node to which the VM would fail over, and `loss_seconds` is the lag of the
     replica there. `starts` is false if the guest would stay off after the failover. `message` says
     why the VM is unprotected or waiting.
+
+    `failover_seconds` is the expected time from a failure of the host until the guest starts. If
+    that time includes reading the whole replica, `delay_reason` says why.
     """
 
     name: str = ""
@@ -76,6 +79,8 @@ class VmHa(Value, frozen=True):
     loss_seconds: int = 0
     max_loss_seconds: int = 0
     message: str = ""
+    failover_seconds: int = 0
+    delay_reason: str = ""
 
 
 class NodeHa(Value, frozen=True):

@@ -54,6 +54,7 @@ from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecur
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
+from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
@@ -717,7 +718,10 @@ async def failovers(node: InProcessNode) -> None:
         await node.propose(ReportStandbys(uuid=vm.uuid, epoch=0, standbys=(copy,)), "n9")
     uuid = node.state.vm_names["saved"]
     recover = c.RecoverVm(uuid=uuid, expect_revision=1, node="n4", host_is_off=True)
-    finish = c.FinishRecovery(uuid=uuid, epoch=1, copy_at_ms=2)
+    finish = c.FinishRecovery(uuid=uuid, epoch=1, copy_at_ms=2, unverified_bytes=4096)
+    running = VerificationRecord(total_bytes=4096)
+    passed = replace(running, state=VerificationState.PASSED)
+    verified = ReportVerification(uuid=uuid, epoch=1, previous=running, verification=passed)
     for proposer, body in (
         ("n1", recover),
         ("n1", c.NoteSilence(node="n9", silent=True)),
@@ -728,6 +732,10 @@ async def failovers(node: InProcessNode) -> None:
         ("n9", finish),
         ("n4", replace(finish, epoch=0)),
         ("n4", finish),
+        ("n9", verified),
+        ("n4", replace(verified, epoch=0)),
+        ("n4", verified),
+        ("n4", verified),
         ("n1", c.NoteSilence(node="n9", silent=False)),
     ):
         await node.propose(body, proposer)

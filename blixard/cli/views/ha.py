@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from blixard.cli.base.tables import pairs, table
 from blixard.model.ha import HaMode, HostLoss, NodeHa, VmHa
 from blixard.model.requests import HaPlanReply, HaStatusReply
+from blixard.model.syntax.durations import roughly
 from blixard.model.vm import Vm
 
 _NO_VMS = " no VM has high availability: see 'blixard vm update --ha restart'\n"
@@ -48,12 +49,13 @@ def format_plan(reply: HaPlanReply) -> str:
             vm.name,
             vm.target,
             f"{vm.loss_seconds} s" if vm.target else "",
-            ("" if vm.starts else "stays off") if vm.target else vm.message,
+            roughly(vm.failover_seconds) if vm.failover_seconds else "",
+            (vm.delay_reason if vm.starts else "stays off") if vm.target else vm.message,
         )
         for loss in reply.losses
         for vm in loss.vms
     ]
-    vms = table(("WITHOUT", "VM", "FAILS OVER TO", "LOSES", "NOTE"), rows) if rows else ""
+    vms = table(("WITHOUT", "VM", "FAILS OVER TO", "LOSES", "TAKES", "NOTE"), rows) if rows else ""
     verdicts = pairs((f"without {loss.node}:", _verdict(loss)) for loss in reply.losses)
     return f"{vms}\n{verdicts}" if vms else verdicts
 

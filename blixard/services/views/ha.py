@@ -13,6 +13,7 @@ from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.scheduler.replication.failover_time import expected_failover_time
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
@@ -142,6 +143,7 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         )
     else:
         ha_state, message = HaState.FAILING_OVER, _progress_message(state, vm.node)
+    expected = expected_failover_time(state, vm, "" if problem else assignment.target)
     return VmHa(
         name=vm.name,
         node=vm.node,
@@ -152,6 +154,8 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         loss_seconds=0 if problem else assignment.loss_ms // 1000,
         max_loss_seconds=vm.spec.allowed_loss_seconds,
         message=message,
+        failover_seconds=expected.seconds,
+        delay_reason=expected.delay_reason,
     )
 
 

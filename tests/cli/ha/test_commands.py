@@ -28,9 +28,9 @@ STATUS = """\
  web  n1    protected    yes    would fail over to n2 and lose 12 s
 """
 PLAN = """\
- WITHOUT  VM   FAILS OVER TO  LOSES  NOTE
- n1       db   -              -      the newest replica lags by 200 s, which exceeds max_loss (150 s)
- n1       web  n2             12 s   -
+ WITHOUT  VM   FAILS OVER TO  LOSES  TAKES  NOTE
+ n1       db   -              -      -      the newest replica lags by 200 s, which exceeds max_loss (150 s)
+ n1       web  n2             12 s   52 s   -
 
  without n1:  no failover for db
  without n2:  no VM with high availability is affected

@@ -13,6 +13,11 @@ function verdict(loss) {
 }
 
 /** @param {Schema<"VmHa">} vm */
+function expectedTime({ failover_seconds, delay_reason }) {
+  return `Takes about ${duration(failover_seconds)}${delay_reason && `: ${delay_reason}`}`;
+}
+
+/** @param {Schema<"VmHa">} vm */
 function outcome(vm) {
   const link = html`<${VmLink} name=${vm.name} />`;
   if (vm.state !== "protected" || !vm.target) {
@@ -21,6 +26,7 @@ function outcome(vm) {
   return html`<div>
     ${link} ${vm.starts ? "starts on" : "stays stopped, on"} ${vm.target}${" "}
     <span class="muted">and loses up to ${duration(vm.loss_seconds)} of writes</span>
+    ${vm.failover_seconds > 0 && html`<div class="muted small">${expectedTime(vm)}</div>`}
   </div>`;
 }
 

@@ -141,6 +141,8 @@ function HighAvailability({ ha }) {
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
     ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
+    ha.failover_seconds > 0 && ["Would take", `About ${duration(ha.failover_seconds)}`],
+    ha.delay_reason && ["Delay", ha.delay_reason],
     ["Allowed lag", duration(ha.max_loss_seconds)],
   ];
   return html`<${Facts} items=${items} />`;

@@ -1,0 +1,46 @@
+"""Estimates the time from the failure of a VM's host until the guest starts elsewhere. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.sizes import format_bytes
+from blixard.scheduler.ha.expiry import fencing_wait_ms
+from blixard.scheduler.ha.timings import timings_for_lease
+from blixard.state.cluster import ClusterState
+
+START_SECONDS = 2
+"""The time to promote a small replica, define the domain and start QEMU."""
+READ_BYTES_PER_SECOND = 200 << 20
+"""The assumed rate at which a node verifies or copies a replica."""
+_DATA_BYTES_PER_TABLE_BYTE = 6554
+"""The structure check reads the qcow2 tables, which have 10 bytes for each 64 KiB of data."""
+
+
+class FailoverTime(NamedTuple):
+    """An estimate. `delay_reason` says why the time grows with the VM's data, or is ''."""
+
+    seconds: int = 0
+    delay_reason: str = ""
+
+
+def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> FailoverTime:
+    """Estimate an automatic failover to `target`, without the waits of the start order.
+
+    The estimate assumes that the node's lease runs out, because a BMC may be unreachable too.
+    """
+    if not target or (lease := state.leases.get(vm.node)) is None:
+        return FailoverTime()
+    seconds = fencing_wait_ms(lease, timings_for_lease(lease.lease_ms)) // 1000 + START_SECONDS
+    if vm.location.is_shared or (replica := vm.standby_on(target)) is None:
+        return FailoverTime(seconds)
+    reason = replica.full_read_reason or ""
+    if state.level < BACKGROUND_VERIFICATION_LEVEL:
+        reason = "a node of the cluster runs an older version"
+    read_seconds = replica.size_bytes // READ_BYTES_PER_SECOND
+    if not reason or not read_seconds:
+        return FailoverTime(seconds + read_seconds // _DATA_BYTES_PER_TABLE_BYTE)
+    delay = f"node {target} reads {format_bytes(replica.size_bytes)} first, because {reason}"
+    return FailoverTime(seconds + read_seconds, delay)
