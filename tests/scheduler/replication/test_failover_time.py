@@ -30,4 +30,4 @@ def test_size_matters_only_if_the_replica_is_read_first(
     cluster.commit(ReportStandbys(uuid="web", epoch=0, standbys=(large,)), "n1")
     (vm,) = host_loss(replace(cluster.state, level=level), "n1", cluster.now_ms).vms
     assert vm.failover_seconds == seconds
-    assert vm.delay_reason == (shown and f"node n2 reads 500 GiB first, because {shown}")
+    assert vm.delay_reason == (shown and f"node n2 reads 500.0 GiB first, because {shown}")

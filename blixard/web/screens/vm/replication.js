@@ -183,6 +183,7 @@ export function Replication({ vm, row, allows }) {
     <${Card} title="Replicas" subtitle="${count(copies, "replica")}, updated every ${duration(every_seconds)}" actions=${actions} flush>
       <${Table} label="Replicas" columns=${COLUMNS} rows=${protection?.copies ?? []} empty=${protection?.message || "No host has been chosen yet."} />
     <//>
+    ${protection?.verification && html`<${Card} title="Verification"><p class="vm-text">${protection.verification.message}</p><//>`}
     <${Card} title="High availability"><${HighAvailability} ha=${ha} /><//>
   `;
 }
