@@ -141,6 +141,8 @@ function HighAvailability({ ha }) {
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
     ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
+    ha.failover_seconds > 0 && ["Would take", `About ${duration(ha.failover_seconds)}`],
+    ha.delay_reason && ["Delay", ha.delay_reason],
     ["Allowed lag", duration(ha.max_loss_seconds)],
   ];
   return html`<${Facts} items=${items} />`;
@@ -181,6 +183,7 @@ export function Replication({ vm, row, allows }) {
     <${Card} title="Replicas" subtitle="${count(copies, "replica")}, updated every ${duration(every_seconds)}" actions=${actions} flush>
       <${Table} label="Replicas" columns=${COLUMNS} rows=${protection?.copies ?? []} empty=${protection?.message || "No host has been chosen yet."} />
     <//>
+    ${protection?.verification && html`<${Card} title="Verification"><p class="vm-text">${protection.verification.message}</p><//>`}
     <${Card} title="High availability"><${HighAvailability} ha=${ha} /><//>
   `;
 }
