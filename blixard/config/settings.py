@@ -510,7 +510,7 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
     watchdog: Annotated[
         str,
         _meta(
-            "Watchdog device that resets the host if the guard cannot freeze the armed guests. "
+            "Watchdog device that resets the host if the guard cannot fence the armed guests. "
             "The guard opens the device only once the node has a VM with high availability. "
             "Empty: no watchdog; high availability then needs a BMC that may power off the host.",
             form="path?",

@@ -1,7 +1,7 @@
 """High availability (HA): a VM's settings, and the public views of leases and automatic failover.
 
 A node holds a *lease* that it renews through the Raft log. A VM is *armed* while its node has
-promised to fence the guest when the lease ends. Only an armed VM fails over automatically.
+promised to fence the guest when the lease ends. Only an armed VM fails over after that.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class HaMode(StrEnum):
     """What happens to a VM when its host fails."""
 
     NONE = "none"  # the VM stays down until its host returns or an operator fails it over
-    RESTART = "restart"  # the VM starts from a replica on another node
+    RESTART = "restart"  # the VM starts on another node, from a replica or a shared pool
 
 
 class OnCrash(StrEnum):
@@ -54,9 +54,9 @@ class HaState(StrEnum):
     """Whether a VM with high availability can fail over, or is failing over."""
 
     PROTECTED = "protected"  # the VM would fail over if its host failed now
-    UNPROTECTED = "unprotected"  # the VM would not fail over
-    FAILING_OVER = "failing_over"  # the host has failed, and the VM will start on another node
-    WAITING = "waiting"  # the VM waits until its failed host returns or an operator acts
+    UNPROTECTED = "unprotected"  # the VM would not fail over, or its guest does not run yet
+    FAILING_OVER = "failing_over"  # the VM is down, and will start on another node
+    WAITING = "waiting"  # the VM is down until its host recovers or an operator acts
 
 
 class VmHa(Value, frozen=True):

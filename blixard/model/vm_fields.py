@@ -484,9 +484,10 @@ FIELDS: tuple[Field, ...] = (
         name="ha",
         type=FieldType.CHOICE,
         help=(
-            "High availability: none, or restart to start the VM from a replica when its host "
-            "fails. restart needs a replica, three voters and fencing. The guest is frozen while "
-            "its node has no quorum."
+            "High availability: none, or restart to restart the VM on another node when its host "
+            "fails or loses the VM's storage. restart needs a replica or a shared pool, three "
+            "voters and fencing. When its node has no quorum, a replicated guest is frozen. A "
+            "guest on a shared pool is killed, and its host is reset if the pool is unreachable."
         ),
         example="restart",
         change=Change.LIVE,

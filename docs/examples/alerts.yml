@@ -65,7 +65,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "VMs whose host has failed and that cannot fail over: {{ $value }}"
+          summary: "VMs that are down and cannot fail over: {{ $value }}"
       - alert: BlixardHaGuestsFrozen
         expr: blixard_ha_frozen_guests > 0
         labels: {severity: critical}

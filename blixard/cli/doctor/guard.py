@@ -28,7 +28,11 @@ def gather(settings: Settings) -> GuardFacts | None:
     if run_dir.exists() and not os.access(run_dir, os.X_OK):
         return None
     boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    status = GuardFiles(run_dir, boot_id).read_status()
+    files = GuardFiles(run_dir, boot_id)
+    if (status := files.read_status()) is not None:
+        # The guard also lists the guests of VMs that have left, which says nothing about the lease.
+        with suppress(OSError, ValueError):
+            status = status._replace(frozen=status.frozen - files.read_instructions().lost)
     return GuardFacts(
         status=status if status is not None and status.is_current(boottime()) else None,
         device=device,
@@ -70,7 +74,7 @@ def check_guard(facts: Facts) -> Iterator[Finding]:
             check="guard",
             level=Level.WARN,
             message=f"this node has no valid lease, so its armed guests ({len(status.frozen)}) are "
-            "frozen",
+            "frozen, or killed on a shared pool",
             remedy="start blixardd and restore the quorum: see 'blixard cluster ha status'",
         )
     else:

@@ -74,7 +74,7 @@ async def disarm(session: Session, wait: Wait = True) -> None:
     """Turn off automatic failover in the whole cluster.
 
     Until you run 'blixard cluster ha arm', no VM fails over, and a node that loses contact with the
-    cluster does not fence itself by freezing its guests. Use this before network maintenance. The
+    cluster neither freezes nor kills its guests. Use this before network maintenance. The
     command waits until every node has applied the change to its VMs.
 
     Examples:
@@ -89,7 +89,7 @@ async def disarm(session: Session, wait: Wait = True) -> None:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
                 f"no VM fails over any more, but {', '.join(pending)} has not disarmed its VMs, so "
-                "the guests there can still be frozen: check that the node is reachable",
+                "the guests there can still be fenced: check that the node is reachable",
             )
         await asyncio.sleep(_POLL_SECONDS)
         current = await session.client.ha_status()

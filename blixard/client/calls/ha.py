@@ -25,7 +25,7 @@ class HaCalls(Calls):
 
         Disarming stops failovers immediately. However, each node must still apply the change to its
         VMs, and `ha_status` shows when it has. Until then, a node that loses contact with the
-        cluster still fences itself by freezing its guests.
+        cluster still freezes or kills its guests.
         """
         request = r.SetHaArmedRequest(disarm=not armed, dry_run=dry_run)
         return await self._unary(request, r.HaStatusReply)

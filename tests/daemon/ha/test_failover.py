@@ -92,7 +92,7 @@ async def test_vms_of_the_leader_fail_over_as_planned_and_get_new_replicas(
                 assert db.status.since_ms < app.status.since_ms
                 nodes = {vm.spec.name: vm.node for vm in await client.list_vms()}
                 assert nodes == targets | {"plain": dead}
-                await until_status(client, lambda status: all(vm.armed for vm in status.vms))
+                await until_status(client, lambda status: not any(vm.armed for vm in status.vms))
                 assert not (await client.ha_plan()).survives, "two of three voters are left"
 
                 await cluster.start_member(dead)

@@ -210,7 +210,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: critical, job: blixard}
-            exp_annotations: {summary: "VMs whose host has failed and that cannot fail over: 2"}
+            exp_annotations: {summary: "VMs that are down and cannot fail over: 2"}
       - {alertname: BlixardHaVmUnprotected, eval_time: 10m}
       - alertname: BlixardHaVmUnprotected
         eval_time: 20m

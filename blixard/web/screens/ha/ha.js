@@ -87,7 +87,7 @@ function Status({ status, without }) {
   const covered = status.vms.filter((vm) => vm.state === "protected").length;
   const exposed = status.vms.length - covered;
   const empty = html`<${Empty} icon="shield" title="No VM has high availability">
-    Edit a VM, give it a replica, and turn on high availability.
+    Edit a VM, give it a replica or a shared pool, and turn on high availability.
   <//>`;
   return html`
     ${status.message && html`<${Notice} tone="warn" title="No VM can fail over automatically">${status.message}<//>`}
@@ -101,7 +101,7 @@ function Status({ status, without }) {
       <${Table} label="VMs with high availability" columns=${VM_COLUMNS} rows=${status.vms} empty=${empty} />
     <//>
     <${LossPlan} without=${without} hosts=${status.nodes.map((node) => node.name)} />
-    <${Card} flush title="Leases and fencing" subtitle="A host whose lease ends freezes its armed VMs, so that no VM runs twice.">
+    <${Card} flush title="Leases and fencing" subtitle="A host whose lease ends freezes or kills its armed VMs, so that no VM runs twice.">
       <${Table} label="Leases and fencing" columns=${NODE_COLUMNS} rows=${status.nodes} />
     <//>`;
 }
@@ -111,7 +111,7 @@ function ArmDialog({ onClose }) {
   /** @param {Schema<"HaStatusReply">} reply */
   const plan = (reply) =>
     reply.changed
-      ? html`<p>Automatic failover will be turned on for ${count(reply.vms.length, "VM")}. These VMs are frozen while their host has no quorum.</p>`
+      ? html`<p>Automatic failover will be turned on for ${count(reply.vms.length, "VM")}. When a host has no quorum, its replicated guests are frozen, and its guests on shared pools are killed.</p>`
       : html`<p>The cluster is already armed.</p>`;
   return html`<${ChangeDialog} kind="ha.arm" title="Arm high availability" confirm="Arm" dryRun plan=${plan}
     method="ClusterService/SetHaArmed" request=${{ disarm: false }} success="Armed high availability" onClose=${onClose} />`;
@@ -122,7 +122,7 @@ function DisarmDialog({ onClose }) {
   /** @param {Schema<"HaStatusReply">} reply */
   const plan = (reply) =>
     reply.changed
-      ? html`<p>${count(reply.vms.length, "VM")} will neither be frozen nor fail over until you arm the cluster again.</p>`
+      ? html`<p>${count(reply.vms.length, "VM")} will neither be fenced nor fail over until you arm the cluster again.</p>`
       : html`<p>The cluster is already disarmed.</p>`;
   return html`<${ChangeDialog} kind="ha.disarm" title="Disarm high availability" confirm="Disarm" danger dryRun plan=${plan}
     method="ClusterService/SetHaArmed" request=${{ disarm: true }} success="Disarmed high availability" onClose=${onClose}>

@@ -15,13 +15,13 @@ export function isOff({ state }) {
 }
 
 /**
- * The cluster refuses a failover while the VM's host is reachable and has intact disks.
+ * The cluster refuses a failover while the VM's host is reachable and can run the VM.
  * @param {VmRow} vm
  */
 function canFailOver(vm) {
   // A failover also finishes a deletion that waits for an unreachable host.
   const isHostLost = vm.state === "unknown" || Boolean(snapshot.value.nodes.get(vm.node)?.silent_since_ms);
-  if (vm.on_shared_pool && isHostLost) return true;
+  if ((vm.on_shared_pool && isHostLost) || vm.ha?.state === "waiting") return true;
   return Boolean(vm.replication) && (vm.state === "unknown" || vm.state === "failed" || Boolean(vm.disk_damage));
 }
 

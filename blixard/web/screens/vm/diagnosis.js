@@ -151,6 +151,14 @@ export function diagnose(vm, host, onSharedPool) {
     reachable &&
       protection?.late && { tone: "warn", title: "Replication is behind", text: paragraph(protection.message) },
     reachable &&
+      ha?.state === "failing_over" && { tone: "warn", title: "The VM is failing over", text: paragraph(ha.message) },
+    reachable &&
+      ha?.state === "waiting" && {
+        tone: "danger",
+        title: "The VM is down, and does not fail over automatically",
+        text: paragraph(ha.message),
+      },
+    reachable &&
       ha?.state === "unprotected" && {
         tone: "warn",
         title: "The VM would not fail over automatically",

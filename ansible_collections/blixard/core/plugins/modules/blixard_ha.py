@@ -12,7 +12,7 @@ short_description: Arm or disarm high availability in a Blixard cluster
 version_added: "0.12.0"
 description:
   - Suspends or resumes automatic failover in the whole cluster. Requires the admin role.
-  - While the cluster is disarmed, no VM fails over and no guest is frozen. The VMs keep their
+  - While the cluster is disarmed, no VM fails over and no guest is fenced. The VMs keep their
     option O(blixard.core.blixard_vm#module:ha).
 options:
   state:
@@ -72,6 +72,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import HA
 from ansible_collections.blixard.core.plugins.module_utils._ha import ensure
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit

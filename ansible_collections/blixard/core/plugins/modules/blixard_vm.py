@@ -392,10 +392,13 @@ options:
     version_added: "0.11.0"
   ha:
     description:
-      - High availability. With V(restart), the VM starts from a replica on another node when its
-        host fails. The guest is frozen while its node has no quorum.
-      - V(restart) requires O(protect), three voters, and a watchdog or a BMC that may cut the
-        power. The task does not wait for the first replica; see M(blixard.core.blixard_ha_info).
+      - High availability. With V(restart), the VM restarts on another node when its host fails or
+        loses the VM's storage.
+      - When its node has no quorum, a replicated guest is frozen. A guest on a shared pool is
+        killed, and its host is reset if the pool is unreachable too.
+      - V(restart) requires replicas (O(protect)) or a shared pool (O(pool)), three voters, and a
+        watchdog or a BMC that may cut the power. The task does not wait until the VM is protected;
+        see M(blixard.core.blixard_ha_info).
       - The default for a new VM is V(none).
     type: str
     choices: [none, restart]
@@ -859,6 +862,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure

@@ -11,8 +11,8 @@ module: blixard_vm_recover
 short_description: Fail over a VM from a failed Blixard node to a replica
 version_added: "0.10.0"
 description:
-  - Fails a VM over to a node that has a replica, if the VM's host is powered off or has lost the
-    VM's disk.
+  - Fails a VM over to a node that has a replica or the VM's shared pool, if the VM's host is
+    powered off, has lost the VM's storage, or cannot start the VM.
   - Writes made after the last replica update are not in the replica. Disks that remain on the old
     host are kept until you delete them with M(blixard.core.blixard_old_disk).
   - A VM that was stopped stays stopped.
@@ -145,6 +145,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_RECOVER
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._recover import ensure

@@ -60,7 +60,7 @@ argument_specs:
         version_added: 0.12.0
       blixard_guard:
         description:
-          - Run C(blixard-guard.service), which freezes this host's highly available guests when the
+          - Run C(blixard-guard.service), which fences this host's highly available guests when the
             node loses its lease. A VM cannot have high availability on a host without the guard.
           - The guard does nothing until a VM on the host has high availability.
         type: bool
