@@ -37,6 +37,7 @@ class Reason(StrEnum):
     NOT_READY = "not_ready"  # the daemon is starting or shutting down
     BAD_CERTIFICATE = "bad_certificate"  # the TLS handshake failed on a certificate
     RELAY_CONFIG = "relay_config"  # a file of `blixard relay` is missing or invalid
+    RELAY_DISCONNECTED = "relay_disconnected"  # no direct path to a node, and no relay connection
     ROLE_REQUIRED = "role_required"  # the caller's role does not include the action
     POLICY_FORBIDS = "policy_forbids"  # a policy forbids the action
     NAME_IN_USE = "name_in_use"  # a VM or volume has that name
@@ -49,6 +50,7 @@ class Reason(StrEnum):
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
+    DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides

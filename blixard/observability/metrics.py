@@ -34,6 +34,7 @@ from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.observability.problem_metrics import ProblemMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
 from blixard.observability.usage_metrics import UsageMetrics
@@ -103,6 +104,7 @@ class Metrics:
         self.schedules = ScheduleMetrics(self.registry)
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
+        self.problems = ProblemMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images whose replica on this node is damaged or missing.",
@@ -239,6 +241,11 @@ class NodeMetrics:
             "blixard_vm_crash_restarts_total",
             "Guests that this node has restarted after a crash.",
             registry=registry,
+        )
+        self.unhealthy = gauge(
+            "blixard_node_unhealthy",
+            "1 while a component of this node (hypervisor or data_disk) has a fault, otherwise 0.",
+            ("component",),
         )
         self.failed_networks = gauge(
             "blixard_node_failed_networks", "Cluster networks that this node could not update."

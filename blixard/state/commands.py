@@ -21,25 +21,28 @@ from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackup
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
+from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.state import audit_descriptions, disk_moves, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, bmcs, leases
+from blixard.state.ha import arming, bmcs, handover, leases
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.network import records as networks
 from blixard.state.network import security_groups
-from blixard.state.nodes import clock_skew, enrolments, members, nodes
+from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
-from blixard.state.replication import old_disks, split_brains
+from blixard.state.replication import old_disks, split_brains, verification
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
 from blixard.state.vm import lifecycle as vms
@@ -248,6 +251,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
+    ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
     c.PutPlatform: CommandSpec(
         platforms.put,
         "cluster/platform",
@@ -343,6 +347,13 @@ COMMANDS: Mapping[type, CommandSpec] = {
         permits.check_proposer,
         c.INTEGRITY_LEVEL,
     ),
+    ReportVerification: CommandSpec(
+        verification.report,
+        verification.audit_resource,
+        verification.audit_fields,
+        permits.check_proposer,
+        c.BACKGROUND_VERIFICATION_LEVEL,
+    ),
     recovery.RecoverVm: CommandSpec(
         failover.fail_over,
         audit_descriptions.vm_resource,
@@ -371,6 +382,21 @@ COMMANDS: Mapping[type, CommandSpec] = {
         old_disks.audit_resource,
         old_disks.audit_fields,
         level=recovery.RECOVERY_LEVEL,
+    ),
+    BeginHandover: CommandSpec(
+        handover.begin,
+        audit_descriptions.vm_resource,
+        handover.begin_audit_fields,
+        level=c.NODE_HEALTH_LEVEL,
+    ),
+    ConfirmHandover: CommandSpec(
+        handover.confirm,
+        audit_descriptions.vm_resource,
+        check_proposer=permits.check_proposer,
+        level=c.NODE_HEALTH_LEVEL,
+    ),
+    CancelHandover: CommandSpec(
+        handover.cancel, audit_descriptions.vm_resource, level=c.NODE_HEALTH_LEVEL
     ),
     ha.RenewLease: CommandSpec(leases.renew, "", level=c.HA_LEVEL),
     ha.ArmVms: CommandSpec(arming.arm, "", level=c.HA_LEVEL),

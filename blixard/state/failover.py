@@ -6,7 +6,7 @@ In a migration the source confirms that the guest has left, but a failover has n
 A failover therefore requires one of the following:
 
 - An operator confirms that the old node's host is off.
-- The old node confirms that the guest is off and cannot start.
+- The old node confirms that the guest is off and cannot start, as it does in a handover.
 - The old node's lease has expired while the VM was armed.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
@@ -29,11 +29,18 @@ from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
+from blixard.model.verification import VerificationRecord
 from blixard.model.vm import DiskSpec, Power, VmState
-from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
+from blixard.model.vm_recovery import (
+    FAILOVER_CLEANUP_LEVEL,
+    FinishRecovery,
+    RecoverVm,
+    RecoveryRecord,
+)
 from blixard.state import disk_moves as moves
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
+from blixard.state.ha.handover import with_old_disk_marked
 from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
@@ -43,7 +50,7 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
-from blixard.state.replication import old_disks
+from blixard.state.replication import detached_volumes, old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, permits
@@ -58,10 +65,9 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if body.host_is_off and not unreachable_reason(state, vm.node):
         raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
-    is_automatic = body.expired_renewal is not UNSET
-    if body.expired_renewal is not UNSET:
-        automatic.check_fenced(state, vm, body.expired_renewal)
-    if reason := failover_blocker(state, vm, host_is_off=body.host_is_off or is_automatic):
+    is_automatic = _check_automatic(state, vm, body)
+    is_fenced = body.host_is_off or is_automatic or vm.is_handed_over
+    if reason := failover_blocker(state, vm, host_is_off=is_fenced):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     replica = replica_on(state, vm, body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
@@ -81,7 +87,23 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
     shortage = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
     if shortage and state.placement_rules.enforced:
         raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="node")
-    return automatic.with_failover_counted(state, vm.uuid) if is_automatic else state, vm.uuid
+    if vm.is_handed_over:
+        state = with_old_disk_marked(state, vm)
+    return automatic.with_attempt(state, vm) if is_automatic else state, vm.uuid
+
+
+def _check_automatic(state: ClusterState, vm: VmRecord, body: RecoverVm) -> bool:
+    """Check the evidence of an expiry or a handover, and return whether the leader decided."""
+    if body.expired_renewal is not UNSET:
+        automatic.check_fenced(state, vm, body.expired_renewal)
+        return True
+    if body.host_is_off or (handover := vm.current_handover) is None:
+        return False
+    if not handover.is_fenced:
+        raise Refused(Code.CONFLICT, f"node {vm.node} has not ended the guest of VM {vm.name} yet")
+    if handover.is_automatic:
+        automatic.check_enabled(state, vm)
+    return handover.is_automatic
 
 
 def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
@@ -93,9 +115,17 @@ def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
     return state.vms_by_node.get(node, ())
 
 
+def can_delete_elsewhere(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether a VM that is being deleted may fail over, so that another node deletes it.
+
+    Fencing is still required, because the deletion releases the VM's volumes to other VMs.
+    """
+    return vm.deleting and vm.location.is_shared and state.level >= FAILOVER_CLEANUP_LEVEL
+
+
 def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
     """Return why the VM cannot fail over to any replica now, or '' if it can."""
-    if vm.deleting:
+    if vm.deleting and not (host_is_off and can_delete_elsewhere(state, vm)):
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET and not host_is_off:
         return permits.busy_message(state, vm)
@@ -130,7 +160,7 @@ def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
 
 def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
     """Return the desired state after a failover. A paused guest boots, as its memory is lost."""
-    return Power.STOPPED if stays_off or vm.power is Power.STOPPED else Power.RUNNING
+    return Power.STOPPED if stays_off or vm.deleting or vm.power is Power.STOPPED else Power.RUNNING
 
 
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
@@ -184,7 +214,8 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
     The VMs stay stopped, because removing a node does not confirm that its host is off.
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
-        if not vm.deleting and (sources := failover_sources(state, vm)):
+        may_fail_over = not vm.deleting or can_delete_elsewhere(state, vm)
+        if may_fail_over and (sources := failover_sources(state, vm)):
             state = transfer_to_replica(state, vm, sources[0], Power.STOPPED)
     return state
 
@@ -221,6 +252,7 @@ def record_after_failover(
             at_ms=state.clock_ms,
             copy_at_ms=replica.taken_at_ms,
             awaits_takeover=is_shared or UNSET,
+            detached_volumes=detached_volumes.after_failover(state, vm, spec),
         ),
         power=power,
         power_generation=vm.power_generation + 1,
@@ -236,6 +268,8 @@ def record_after_failover(
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,
+        handover=UNSET,
+        failover_attempt=UNSET,
     )
 
 
@@ -328,6 +362,8 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
     if done.awaits_takeover is True:
         done = replace(done, awaits_takeover=False)
+    if body.unverified_bytes is not UNSET:
+        done = replace(done, verification=VerificationRecord(total_bytes=body.unverified_bytes))
     state = _transfer_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
     new = replace(
         replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1
@@ -350,6 +386,8 @@ def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> t
         return (f"to={body.node}",)
     replica = vm.standby_on(body.node)
     evidence = f"host_is_off={vm.node}" if body.host_is_off else "disk_lost"
+    if vm.is_handed_over:
+        evidence = f"handed_over={vm.node}"
     return (
         f"from={vm.node}",
         f"to={body.node}",

@@ -16,7 +16,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
-from blixard.model.vm import Power, PowerAction, VmSpec, may_follow
+from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
@@ -25,6 +25,7 @@ from blixard.state.network import security_groups
 from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
+from blixard.state.pools.disks import after_new_request
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, clones, crashes, forwards, permits, tenant_transfer
 from blixard.state.vm.snapshots import volume_change_blocker
@@ -127,6 +128,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         cdrom_sha256=_cdrom_sha256(vm, body),
         drivers_sha256=body.drivers_after(vm),
     )
+    if body.spec.pool != vm.spec.pool:
+        changed = replace(changed, root_location=after_new_request(vm.root_location, command.level))
     disc_changed = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
     if disc_changed and command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_image_references(state, vm, changed)
@@ -277,6 +280,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
     reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
+    if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
+        reported = replace(reported, failover_attempt=UNSET)
     return vm_table.put(state, reported), vm.uuid
 
 

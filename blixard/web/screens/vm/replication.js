@@ -36,7 +36,7 @@ function settingsOf({ protect, ha = "none", max_loss_seconds = 0 }) {
 }
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props */
-function ReplicationDialog({ vm: { spec }, onClose }) {
+function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   const before = settingsOf(spec);
   const [copies, setCopies] = useState(before.protect.copies || 1);
   const [interval, setIntervalSeconds] = useState(/** @type {number | null} */ (before.protect.every_seconds));
@@ -56,6 +56,7 @@ function ReplicationDialog({ vm: { spec }, onClose }) {
       danger=${copies === 0}
       method="VmService/ApplyVm"
       request=${updateRequest(spec.name ?? "", before, wanted)}
+      base=${{ spec, revision }}
       dryRun
       summary=${copies === 0 && before.protect.copies > 0 && "The existing replicas are deleted."}
       success="Updated the replication of ${spec.name}"
@@ -140,6 +141,8 @@ function HighAvailability({ ha }) {
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
     ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
+    ha.failover_seconds > 0 && ["Would take", `About ${duration(ha.failover_seconds)}`],
+    ha.delay_reason && ["Delay", ha.delay_reason],
     ["Allowed lag", duration(ha.max_loss_seconds)],
   ];
   return html`<${Facts} items=${items} />`;
@@ -151,6 +154,16 @@ export function Replication({ vm, row, allows }) {
   const configure = (/** @type {string} */ label) =>
     allows("VmService/UpdateVm") &&
     html`<${Button} icon="edit" onClick=${() => openDialog(ReplicationDialog, { vm })}>${label}<//>`;
+  if (row.on_shared_pool) {
+    return html`
+      <${Card}>
+        <${Empty} icon="replica" title="${row.name} needs no replica">
+          The VM is on the shared pool ${vm.status.pool}, so it can fail over to another host of that pool.
+        <//>
+      <//>
+      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} /><//>
+    `;
+  }
   if (copies === 0) {
     return html`
       <${Card}>
@@ -170,6 +183,7 @@ export function Replication({ vm, row, allows }) {
     <${Card} title="Replicas" subtitle="${count(copies, "replica")}, updated every ${duration(every_seconds)}" actions=${actions} flush>
       <${Table} label="Replicas" columns=${COLUMNS} rows=${protection?.copies ?? []} empty=${protection?.message || "No host has been chosen yet."} />
     <//>
+    ${protection?.verification && html`<${Card} title="Verification"><p class="vm-text">${protection.verification.message}</p><//>`}
     <${Card} title="High availability"><${HighAvailability} ha=${ha} /><//>
   `;
 }
