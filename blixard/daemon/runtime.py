@@ -194,6 +194,7 @@ class NodeRuntime:
                 stores=backups,
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
+                pending_changes=lambda: self._guest_ports().pending_changes,
                 secrets=lambda: self.node_ctx.secrets,
             ),
             guest_ports=self._guest_ports,

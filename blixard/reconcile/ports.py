@@ -15,6 +15,7 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams
+from blixard.reconcile.pending_changes import PendingChanges
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles
@@ -68,4 +69,5 @@ class ReconcilePorts:
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     replica_checkpoints: dict[tuple[str, str], str] = field(default_factory=dict)
     vm_locks: VmLocks = field(default_factory=VmLocks)
+    pending_changes: PendingChanges = field(default_factory=PendingChanges)
     fencing: Fencing = field(default_factory=NoFencing)

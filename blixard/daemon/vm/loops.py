@@ -196,6 +196,7 @@ class VmLoops:
             migrations=self._migrations,
             starts_without_quorum=self._no_quorum_starter,
             vm_locks=ports.vm_locks,
+            pending_changes=ports.pending_changes,
         )
 
     def start(self) -> None:

@@ -106,6 +106,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param agent_connected: a guest agent has opened its channel, although it may still be
         unresponsive. ``addresses`` holds the agent's last report, if there is one.
     :param macs: the MAC addresses in the persistent definition and in the running guest.
+    :param volumes: the names of the running guest's volumes; while off, those in the definition.
     :param vcpus: the running guest's vCPU count; None while off.
     :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
         never takes effect in a guest without a balloon driver.
@@ -139,6 +140,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     changed: tuple[str, ...] = ()
     agent_connected: bool = False
     macs: tuple[str, ...] = ()
+    volumes: frozenset[str] = frozenset()
     vcpus: int | None = None
     memory_mib: int | None = None
     max_memory_mib: int | None = None

@@ -228,6 +228,7 @@ def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: boo
         boot_revision=(record.boot_revision or None) if active else None,
         agent_connected=active and has_agent,
         macs=tuple(sorted({nic.mac for nic in nics})),
+        volumes=frozenset(disk.name for disk in (booted if active else record.domain).disks),
         vcpus=booted.vcpus if active else None,
         memory_mib=booted.memory_mib if active else None,
         max_memory_mib=(booted.max_memory_mib or booted.memory_mib) if active else None,

@@ -235,9 +235,12 @@ class _BackupJob:
     async def _wait_until_settled(self) -> VmRecord:
         """Wait until the VM is created, has its image, and neither migrates nor moves a disk.
 
+        Also wait for the changes that were requested so far, such as the attach of a volume.
+
         :raises BlixardError: if the VM was deleted or has left this node, or if a pool is missing.
         """
         async for _ in self._ports.watch():
+            await self._ports.pending_changes().wait(self._current_vm())
             vm = self._current_vm()
             is_created = vm.report.state is not VmState.CREATING and not streaming_blocker(vm)
             state = self._ports.state()

@@ -16,6 +16,7 @@ from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.jobs import BackupJobs
 from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.reconcile.pending_changes import PendingChanges
 from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 
@@ -25,7 +26,7 @@ class BackupPorts:
     """The dependencies of a backup, whether an API call or a schedule starts the backup.
 
     `state` contains the resources of all tenants. `propose` commits a command on behalf of this
-    node. `hypervisor` raises UNAVAILABLE until the hypervisor is available.
+    node. `hypervisor` and `pending_changes` raise UNAVAILABLE until the hypervisor is available.
     """
 
     node: str
@@ -37,6 +38,7 @@ class BackupPorts:
     stores: BackupStores
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
+    pending_changes: Callable[[], PendingChanges]
     secrets: Callable[[], SecretBox]
     jobs: BackupJobs = field(default_factory=BackupJobs)
 

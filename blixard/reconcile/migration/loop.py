@@ -25,7 +25,13 @@ from blixard.model.standby import StandbyRecord
 from blixard.reconcile.migration.data_path import probe_native
 from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
-from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
+from blixard.reconcile.migration.plan import (
+    Step,
+    abort_reason,
+    aborted_state,
+    is_before_sending,
+    next_step,
+)
 from blixard.reconcile.migration.ports import MigrationPorts, encode
 from blixard.reconcile.migration.source import MigrationSource
 from blixard.reconcile.migration.target import (
@@ -242,6 +248,8 @@ class _Participant:
                 self._release_slot()
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
+            if vm is not None and is_before_sending(operation, self._ports.vms.node):
+                await self._ports.vms.pending_changes.wait(vm)
             # The VM's worker, or another operation on the VM, may still be executing an older step.
             async with self._ports.vms.vm_locks.lock(operation.vm):
                 if await self._step() is Step.WATCH:

@@ -54,6 +54,7 @@ An early retry takes another checkpoint without waiting for the replication inte
 
 Retrying forever would be useless, because some guests get the volume only at their next start.
 """
+_PENDING_CHANGE_POLL_SECONDS = 0.1
 _PROGRESS_BYTES = 1 << 20
 _ERROR_LENGTH = 300
 
@@ -205,6 +206,10 @@ class Replicator:
                 replica_state.served_request = self._flush_requests
             wake_at = min(wake_at, self._tick + interval)
             if replica_state.task is not None:
+                continue
+            # A flush must not wait for the VM's worker, because the worker may wait for the flush.
+            if not self._flush_waiters and self._ports.vms.pending_changes.is_pending(vm):
+                wake_at = min(wake_at, now + _PENDING_CHANGE_POLL_SECONDS)
                 continue
             trigger = (
                 *(plan.update_trigger(vm) if vm.settled else replica_state.trigger[:-1]),

@@ -18,7 +18,7 @@ from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.image_progress import ReportCallback
-from blixard.state.pools.disks import disks_of
+from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -40,6 +40,7 @@ async def clone_disks(
         is running or has snapshots. Errors of the hypervisor's copy are passed on.
     """
     assert isinstance(record.clone_of, str)
+    await _wait_for_changes(ports, record.clone_of)
     source = ports.state().vms.get(record.clone_of)
     if source is None:
         raise BlixardError(
@@ -73,6 +74,20 @@ async def clone_disks(
             lambda: nvram_tpm.copy_variables(ports.files(source.uuid), domain, snapshot)
         )
         await ports.propose(CloneMade(uuid=record.uuid))
+
+
+async def _wait_for_changes(ports: ReconcilePorts, source_uuid: str) -> None:
+    """Wait for the changes of the source's disks that were requested before the clone.
+
+    :raises BlixardError: UNAVAILABLE while a disk moves to another pool, which can take long.
+    """
+    state = ports.state()
+    if (source := state.vms.get(source_uuid)) is None or source.node != ports.node:
+        return
+    if (disk := moving_disk(state, source)) is not None:
+        message = f"waiting until {disk.description} has moved to another pool"
+        raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
+    await ports.pending_changes.wait(source)
 
 
 def _clone_source(ports: ReconcilePorts, source: VmRecord, cloning: Cloning) -> CloneSource:

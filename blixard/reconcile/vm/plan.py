@@ -161,6 +161,16 @@ def is_update_due(record: VmRecord, observed: Observation) -> bool:
     return on and observed.running_revision not in {None, record.config_revision}
 
 
+def pending_disk_steps(record: VmRecord, observed: Observation) -> list[Step]:
+    """Return the steps that give the domain the requested disks, whatever its power request."""
+    is_due = {
+        Step.DEFINE: observed.revision != record.config_revision,
+        Step.GROW_DISK: is_disk_too_small(record, observed) and not observed.streaming,
+        Step.UPDATE: is_update_due(record, observed),
+    }
+    return [step for step, due in is_due.items() if due]
+
+
 def is_release_due(record: VmRecord, observed: Observation) -> bool:
     """Return whether both the definition and the guest have released the detached volumes.
 

@@ -7,7 +7,7 @@ the record says DELETING and the snapshot is not in the list, the snapshot was r
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from enum import StrEnum
 
 import structlog
@@ -104,11 +104,20 @@ def ready_record(record: VmRecord, task: SnapshotTask, observed: Observation) ->
 
 
 class SnapshotReconciler:
-    """Manages the snapshots of one worker's VM."""
+    """Manages the snapshots of one worker's VM.
 
-    def __init__(self, uuid: str, ports: ReconcilePorts) -> None:
+    :param apply_disk_changes: applies the VM's pending disk changes, and returns the error or ''.
+    """
+
+    def __init__(
+        self,
+        uuid: str,
+        ports: ReconcilePorts,
+        apply_disk_changes: Callable[[VmRecord], Awaitable[str]],
+    ) -> None:
         self._uuid = uuid
         self._ports = ports
+        self._apply_disk_changes = apply_disk_changes
 
     async def run_next_task(
         self, record: VmRecord, observation: Observation | None, step: Step
@@ -159,6 +168,7 @@ class SnapshotReconciler:
             try:
                 if taking:
                     _check_firmware(record, self._ports.state().level)
+                    await self._require_all_volumes(record)
                     await backend.snapshot_create(self._uuid, snapshot.name, snapshot.description)
                 else:
                     await backend.snapshot_delete(self._uuid, snapshot.name)
@@ -169,6 +179,22 @@ class SnapshotReconciler:
                 state = SnapshotState.FAILED if taking else SnapshotState.READY
                 _log.error("snapshot step failed", snapshot=snapshot.name, error=str(error))
                 await self._report(snapshot, _with_error(snapshot, state, error))
+
+    async def _require_all_volumes(self, record: VmRecord) -> None:
+        """Apply earlier disk changes, and refuse a snapshot that would omit a volume.
+
+        A revert to such a snapshot would leave that volume with its later data.
+        """
+        problem = await self._apply_disk_changes(record)
+        observed = await self._ports.backend.observe(self._uuid) if record.spec.disks else None
+        if observed is None:
+            return
+        if missing := [d.volume for d in record.spec.disks if d.volume not in observed.volumes]:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the snapshot would omit the volumes {', '.join(missing)}, which the guest does "
+                f"not have: {problem or 'restart the VM to attach them'}",
+            )
 
     async def fail_pending(self, record: VmRecord, observed: Observation | None) -> None:
         """End the pending snapshot work of a VM that the worker has given up on."""

@@ -26,6 +26,7 @@ from blixard.model.replicated.commands import (
 )
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
+from blixard.reconcile.migration.plan import is_before_sending
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
@@ -53,6 +54,7 @@ from blixard.reconcile.vm.plan import (
     is_off,
     is_update_due,
     observation_report,
+    pending_disk_steps,
     plan_step,
     reset_report,
     restart_stopped_report,
@@ -76,7 +78,7 @@ from blixard.reconcile.vm.revert import (
 )
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 from blixard.reconcile.vm.streaming import streaming_message, switch_if_stored, uses_streaming
-from blixard.state.pools.disks import disks_of, moving_disk
+from blixard.state.pools.disks import disks_of, moving_disk, volume_disk
 from blixard.state.pools.locks import is_waiting_for_lock, lost_lock_advice
 
 _log = structlog.get_logger(__name__)
@@ -126,7 +128,7 @@ class VmWorker:
         self._failed_revision = 0
         self._last_step: Step | None = None
         self._repeats = 0
-        self._snapshots = SnapshotReconciler(uuid, ports)
+        self._snapshots = SnapshotReconciler(uuid, ports, self._apply_disk_changes)
         self._mover = DiskMover(ports, self._report_move)
         self._images = ImageWaiter(uuid, ports, self._report)
         self._has_no_domain = False
@@ -144,6 +146,7 @@ class VmWorker:
         """Stop the worker. A backend call in progress runs to completion."""
         self._closing = True
         await cancel_and_wait(self._task)
+        self._ports.pending_changes.forget(self._uuid)
 
     async def _run(self) -> None:
         next_round, revision = NextRound(), 0
@@ -155,10 +158,13 @@ class VmWorker:
                     next_round = NextRound(0.0)
                     continue
                 record = self._ports.state().vms.get(self._uuid)
-                if record is None or record.moving is not UNSET or record.node != self._ports.node:
+                if record is None or record.node != self._ports.node:
                     next_round = NextRound()
                     continue
-                if self._ports.fencing.is_frozen(self._uuid):
+                if record.moving is not UNSET or self._ports.fencing.is_frozen(self._uuid):
+                    if self._is_awaited_by_migration(record):
+                        await self._apply_disk_changes(record)
+                    self._ports.pending_changes.mark_attempted(record)
                     next_round = NextRound()
                     continue
                 revision = record.revision
@@ -167,6 +173,46 @@ class VmWorker:
                     self._failures = 0
                 except BlixardError as error:
                     next_round = await self._handle_failure(record, error)
+                if next_round.seconds != 0.0:
+                    self._ports.pending_changes.mark_attempted(record)
+
+    def _is_awaited_by_migration(self, record: VmRecord) -> bool:
+        """Return whether a migration waits for this worker. Its target expects the latest spec."""
+        ports = self._ports
+        return (
+            record.moving is not UNSET
+            and is_before_sending(ports.state().operations[record.moving], ports.node)
+            and not ports.pending_changes.is_attempted(record)
+            and not ports.fencing.is_frozen(self._uuid)
+        )
+
+    async def _apply_disk_changes(self, record: VmRecord) -> str:
+        """Try once to apply pending disk changes ahead of their turn. Return the error, or ''.
+
+        A later round plans a failed step again, and then reports or retries the failure.
+        """
+        try:
+            observed = await self._ports.backend.observe(self._uuid)
+            observed = await with_disk_size(self._ports, record, observed)
+            for step in () if observed is None else pending_disk_steps(record, observed):
+                _log.info("vm step", vm=record.name, uuid=self._uuid, step=step.value)
+                await self._check_and_execute(step, record, observed)
+        except BlixardError as error:
+            _log.info("failed to apply a pending change", vm=record.name, error=str(error))
+            problem = error.message
+        else:
+            problem = ""
+        await self._finish_volume_resizes(record)
+        return problem
+
+    async def _finish_volume_resizes(self, record: VmRecord) -> None:
+        """Grow the volumes whose own workers have not done so yet. Those workers report errors."""
+        for disk in record.spec.disks:
+            volume = self._ports.state().volumes.get(disk.volume)
+            if volume is not None and not volume.settled:
+                with suppress(BlixardError):
+                    await self._ports.pools.require_own([volume_disk(volume)])
+                    await self._ports.volumes.grow(volume, lambda: self._uuid)
 
     async def _sleep(self, next_round: NextRound, revision: int) -> None:
         try:
@@ -225,6 +271,9 @@ class VmWorker:
             await self._grow_volumes(record)
         if observed is not None and planned.step in {Step.NOTHING, Step.WAIT}:
             self._last_step = None
+            if not self._ports.pending_changes.is_attempted(record):
+                await self._finish_volume_resizes(record)
+                self._ports.pending_changes.mark_attempted(record)
             report = observation_report(record, observed, done=planned.step is Step.NOTHING)
             report = self._with_notes(record, observed, report)
             if report.state is VmState.STOPPED and _was_on(record) and not record.stop_force:

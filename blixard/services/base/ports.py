@@ -15,6 +15,7 @@ from blixard.model.requests import TransportStatusReply
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
+from blixard.reconcile.pending_changes import PendingChanges
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
@@ -118,6 +119,7 @@ class GuestPorts:
     migrations: MigrationLoop
     starts_without_quorum: NoQuorumStarter
     vm_locks: VmLocks
+    pending_changes: PendingChanges
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off, once the control loop has finished its current step for the VM.

@@ -136,6 +136,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         boot_revision=None if live is None else live.boot_revision or None,
         changed=definition.changed,
         macs=_macs(definition, live),
+        volumes=(live or definition).volumes,
         vcpus=None if live is None else live.vcpus,
         memory_mib=None if live is None else live.memory_kib // 1024,
         max_memory_mib=None if live is None else live.max_memory_kib // 1024,

@@ -25,7 +25,13 @@ from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
-from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives, set_io_mode
+from blixard.hypervisor.libvirt.xml.disks import (
+    add_disks,
+    add_drives,
+    set_io_mode,
+    volume_name,
+    volumes,
+)
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
 from blixard.hypervisor.libvirt.xml.metadata import (
@@ -70,6 +76,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     """The values parsed from a definition that has a mark.
 
     :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
+    :param volumes: the names of the attached volumes.
     :param changed: the parts of the definition that were changed outside Blixard.
     :param boot_revision: in a live definition, the revision that the guest booted from.
     :param vcpus: the number of online vCPUs; 0 if the XML omits the value.
@@ -92,6 +99,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     nics: tuple[NicDefinition, ...]
     disk_path: str = ""
+    volumes: frozenset[str] = frozenset()
     changed: tuple[str, ...] = ()
     boot_revision: int = 0
     vcpus: int = 0
@@ -182,6 +190,7 @@ def read_definition(xml: str) -> Definition | None:
         revision=mark.revision,
         nics=read_nics(root),
         disk_path=root_disk_path(root),
+        volumes=frozenset(volume_name(disk) for _, disk in volumes(root)),
         changed=drifted_parts(element.attrib, root),
         boot_revision=mark.boot_revision,
         has_display=root.find("devices/graphics") is not None,
