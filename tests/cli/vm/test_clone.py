@@ -75,3 +75,10 @@ async def test_clone_from_a_snapshot_without_volumes(run: Run, cluster: ApiNode)
     await run("vm", "clone", "web1", "web2", "--snapshot", "s1", "--no-volumes", "--no-wait")
     request = cluster.request("CloneVm")
     assert (request.from_snapshot, request.update_mask) == ("s1", ("disks",))
+
+
+async def test_clone_into_another_pool(run: Run, cluster: ApiNode) -> None:
+    await run("vm", "create", "web1", "--image", "tiny-debian:1")
+    await run("vm", "clone", "web1", "web2", "--pool", "fast", "--no-wait")
+    request = cluster.request("CloneVm")
+    assert (request.spec.pool, request.update_mask) == ("fast", ("pool",))
