@@ -440,7 +440,10 @@ class MigrationSource:
 
     async def _handle_failure(self, error: BlixardError) -> None:
         """Retry after a transient error; otherwise end the migration."""
-        _log.warning("migration attempt failed", vm=self._vm.name, error=str(error))
+        if self._abort_reason():  # An abort may close the tunnel, so an error is expected.
+            _log.info("migration attempt was aborted", vm=self._vm.name, error=str(error))
+        else:
+            _log.warning("migration attempt failed", vm=self._vm.name, error=str(error))
         operation = self._latest_operation()
         attempts = operation.attempts if isinstance(operation.attempts, int) else 0
         retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and attempts + 1 < ATTEMPTS_MAX

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import (
@@ -132,6 +133,21 @@ async def test_a_cancel_ends_a_transfer_that_ignores_the_abort(
     hosts.commit(c.CancelOperation(id=key))
     assert (await hosts.wait_finished(key)).state is S.CANCELLED
     assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.RUNNING}
+
+
+async def test_an_error_that_a_cancel_causes_is_not_a_warning(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def send(*arguments: object, **options: object) -> None:
+        hosts.commit(c.CancelOperation(id=key))
+        raise BlixardError(Code.INTERNAL, "client socket is closed")
+
+    await hosts.vm()
+    monkeypatch.setattr(hosts["n1"].backend, "send", send)
+    with capture_logs() as logs:
+        key = hosts.migrate("web1", "n2")
+        assert (await hosts.wait_finished(key)).state is S.CANCELLED
+    assert not [entry for entry in logs if entry["log_level"] == "warning"]
 
 
 async def test_a_forced_stop_kills_a_guest_that_hangs_at_the_switchover(

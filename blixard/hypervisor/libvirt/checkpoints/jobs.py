@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -102,8 +103,11 @@ class BackupJobs:
 
     async def _release(self, uuid: str) -> None:
         self._active_uuids.discard(uuid)
-        if not await self._try_clean_up(uuid):
-            self.schedule_cleanup()
+        # The cleanup fails while a guest is being forced off. Only a failed retry is a warning.
+        with suppress(BlixardError):
+            if await self.clean_up(uuid):
+                return
+        self.schedule_cleanup()
 
     async def _clean_up_all(self) -> None:
         find = partial(
