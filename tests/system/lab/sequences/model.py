@@ -107,9 +107,11 @@ class Model:
         return f"{prefix}{self.step_count + 1}"
 
 
-def copied_disks(disks: Disks, new_vm: str) -> Disks:
-    """Return the disks of a clone or a restored copy, which are all in the root disk's pool."""
+def copied_disks(disks: Disks, new_vm: str, pool: str = "") -> Disks:
+    """Return the disks of a clone or a restored copy, all in `pool` or in the root disk's pool."""
     return {
-        label if label == ROOT else f"{new_vm}.{index}": replace(disk, pool=disks[ROOT].pool)
+        label if label == ROOT else f"{new_vm}.{index}": replace(
+            disk, pool=pool or disks[ROOT].pool
+        )
         for index, (label, disk) in enumerate(disks.items())
     }

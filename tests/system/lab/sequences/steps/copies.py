@@ -11,6 +11,7 @@ from blixard.model.vm import Power, VmSpec
 from blixard.model.volume import MIB
 from tests.system.lab.sequences.cluster import Cluster
 from tests.system.lab.sequences.model import (
+    POOLS,
     SHARED_POOL,
     VMS_MAX,
     Backup,
@@ -31,10 +32,11 @@ REPLICATION_SECONDS = 3
 
 @dataclass(frozen=True)
 class Clone(Step):
-    """Clone a VM from its current disks, or from a snapshot."""
+    """Clone a VM from its current disks, or from a snapshot. An empty `pool` keeps the pool."""
 
     name: str
     snapshot: str
+    pool: str
 
     weight = 1.5
     copies_disks = True
@@ -44,11 +46,18 @@ class Clone(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms) < VMS_MAX:
             for snapshot in ("", *model.vms[vm].snapshots):
-                yield cls(vm, model.new_name("v"), snapshot)
+                yield cls(vm, model.new_name("v"), snapshot, random.choice(("", *POOLS)))
+
+    def refusal(self, model: Model) -> str:
+        is_replicated = model.vms[self.vm].is_replicated
+        return REPLICA_OF_SHARED_DISK if is_replicated and self.pool == SHARED_POOL else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         cluster.client.clone_vm(
-            self.vm, VmSpec(name=self.name), power=Power.STOPPED, from_snapshot=self.snapshot
+            self.vm,
+            VmSpec(name=self.name, pool=self.pool),
+            power=Power.STOPPED,
+            from_snapshot=self.snapshot,
         )
         cluster.learn_volume_names(self.name, self._disks(model))
 
@@ -58,7 +67,9 @@ class Clone(Step):
 
     def _disks(self, model: Model) -> Disks:
         vm = model.vms[self.vm]
-        return copied_disks(vm.disks_at(self.snapshot) if self.snapshot else vm.disks, self.name)
+        return copied_disks(
+            vm.disks_at(self.snapshot) if self.snapshot else vm.disks, self.name, self.pool
+        )
 
 
 @dataclass(frozen=True)
