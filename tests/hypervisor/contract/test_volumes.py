@@ -141,6 +141,7 @@ async def test_volume_and_cdrom_are_hotplugged(host: Host):
     await host.backend.update(domain)
     after = await observed(host, domain)
     assert (after.running_revision, after.pid) == (domain.revision, before.pid)
+    assert (before.volumes, after.volumes) == (set(), {"data", "log"})
     assert len(await host.live_disks(domain)) == 2, "a repeated update adds nothing"
     domain = await redefined(host, domain, cdrom=disc(host, "b.iso"))
     assert await host.live_cdrom(domain) == str(host.root / "b.iso")
@@ -168,7 +169,9 @@ async def test_volume_that_the_guest_does_not_release_is_reported_and_stays_atta
     assert sorted(await host.live_disks(domain)) == sorted(disk.path for disk in remaining)
     observation = await observed(host, domain)
     assert (observation.revision, observation.running_revision) == (2, 1 if refused else 2)
+    assert observation.volumes == {disk.name for disk in remaining}
     await host.backend.destroy(domain.uuid)
+    assert (await observed(host, domain)).volumes == {"log"}
     await host.backend.start(domain.uuid)
     assert await host.live_disks(domain) == [disks[1].path]
     assert (await observed(host, domain)).running_revision == 2

@@ -172,6 +172,10 @@ class Cluster:
         definition = self.hosts[record.node].path(f"{directory}/libvirt/qemu/{name}.xml")
         if (attached := _writable_disks(definition)) != wanted:
             yield f"the domain of {name} has the disks {attached}, not {wanted}: {status.message}"
+        # After a power cut, the first status can be from before, while the guest is now starting.
+        latest = self.client.vm(name)
+        if (latest.revision, latest.status.state) != (record.revision, status.state):
+            yield f"{name} has changed to {latest}"
 
     def _unapplied_to_disk(self, vm: str, label: str, disk: Disk) -> Iterator[str]:
         host, files = self.files_of(vm, label)
@@ -196,8 +200,11 @@ def pool_roots(host: Host) -> dict[str, str]:
 
 
 def _virtual_size(qcow2: Path) -> int:
-    with qcow2.open("rb") as file:
-        return int.from_bytes(file.read(32)[24:])
+    try:
+        with qcow2.open("rb") as file:
+            return int.from_bytes(file.read(32)[24:])
+    except FileNotFoundError:  # A move has just removed the file.
+        return 0
 
 
 def _writable_disks(definition: Path) -> set[str | None]:

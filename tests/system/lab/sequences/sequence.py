@@ -96,20 +96,23 @@ def coverage_gaps(steps: Iterable[Step]) -> set[str]:
     """Return what a sequence lacks to be the short sequence that CI runs.
 
     Each kind must succeed. A step that copies, moves or recovers disks counts only if the VM has
-    data, and a snapshot only directly after a hot-plug.
+    data, and a snapshot only if it races with a hot-plug and with nothing that could block it.
     """
-    model, gaps, previous = Model(), {kind.kind() for kind in KINDS}, None
+    model, gaps = Model(), {kind.kind() for kind in KINDS}
+    unfinished: list[str] = []
     for step in steps:
         counts = not step.refusal(model)
         if isinstance(step, snapshots.TakeSnapshot):
-            counts = (
-                isinstance(previous, disks.Attach) and model.vms[step.vm].power is Power.RUNNING
-            )
+            counts = unfinished[-1:] == ["attach"] and model.vms[step.vm].power is Power.RUNNING
+            counts &= step.refused_during.keys().isdisjoint(unfinished)
         elif step.copies_disks or isinstance(step, disks.Move | failures.FailOver):
             counts &= any(disk.fills for disk in model.vms[step.vm].disks.values())
         if counts:
             gaps.discard(step.kind())
-        previous = None if step.refusal(model) else step
+        if not step.leaves_work:
+            unfinished.clear()
+        elif not step.refusal(model):
+            unfinished.append(step.kind())
         advance(model, step)
     return gaps
 
