@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
-from blixard.reconcile.pending_changes import PendingChanges
 
 from blixard.model.operation import OperationState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec, Power
 from blixard.model.volume import MIB
+from blixard.reconcile.pending_changes import PendingChanges
 from blixard.reconcile.replication.plan import is_current
 from tests.replication.test_replication import VOLUME, Guest, guest
 from tests.support.waiting import until
@@ -43,12 +45,26 @@ async def test_replica_of_a_stopped_vm_is_current_only_with_the_new_size(
 
 
 @pytest.mark.parametrize("is_running", [True, False])
-async def test_migration_follows_an_attach_and_a_growth(guest: Guest, is_running: bool) -> None:
+async def test_migration_follows_an_attach_and_a_growth(
+    guest: Guest, is_running: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if not is_running:
         await stop(guest)
+    backend, sent = guest.hosts["n1"].backend, []
+    send = backend.send
+
+    # QEMU fails if the disks differ from those that the target has prepared, but the fake does not.
+    async def observe_and_send(*arguments: Any, **options: Any) -> bool:
+        observed = await backend.observe(guest.uuid)
+        assert observed is not None
+        sent.append((observed.disk_bytes, observed.volumes))
+        return await send(*arguments, **options)
+
+    monkeypatch.setattr(backend, "send", observe_and_send)
     ((_, blocks),) = guest.disks()
     spec = {"disk_mib": 128, "disks": (DiskSpec(volume=VOLUME.name, size_mib=VOLUME.size_mib),)}
     guest.change(spec=spec, disk_bytes=128 * MIB, volumes=(VOLUME,))
     operation = await guest.hosts.wait_finished(guest.hosts.migrate("web1", "n2"))
     assert operation.state is OperationState.COMPLETED, operation.message
+    assert sent == [(128 * MIB, frozenset({VOLUME.name}))]
     assert guest.disks() == [(128 * MIB, blocks), (VOLUME.size_mib * MIB, {})]
