@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 from blixard.model.vm import SnapshotState
+from blixard.model.volume import MIB
 from blixard.replication import index
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import DATA, Cluster, wait_resolved
@@ -53,7 +54,9 @@ def difference(actual: bytes | None, expected: bytes) -> str:
     return f"has the value {actual[offset]} at offset {offset}, not {expected[offset]}"
 
 
-def file_difference(host: Host, path: str, label: str, disk: Disk, snapshot: str = "") -> str:
+def file_difference(
+    host: Host, path: str, label: str, disk: Disk, snapshot: str = "", *, may_be_short: bool = False
+) -> str:
     """Describe how a file differs from a disk of the model, or return ''."""
     try:
         key = (host.name, path, host.path(path).stat().st_ctime_ns, snapshot, disk)
@@ -61,7 +64,10 @@ def file_difference(host: Host, path: str, label: str, disk: Disk, snapshot: str
         return f"has no file {path} on {host.name}"
     if key not in _matched:
         expected = disk.content(BOOT_SECTOR if label == ROOT else b"")
-        if found := difference(read_disk(host, path, snapshot), expected):
+        actual = read_disk(host, path, snapshot)
+        if actual is not None and may_be_short:
+            actual = actual.ljust(len(expected), b"\0")
+        if found := difference(actual, expected):
             return f"{found} ({path} on {host.name})"
         _matched.add(key)
     return ""
@@ -72,6 +78,16 @@ def _check_disk(cluster: Cluster, vm: str, label: str, disk: Disk, snapshot: str
     found = file_difference(host, files[disk.pool], label, disk, snapshot)
     place = f" in snapshot {snapshot}" if snapshot else ""
     assert not found, f"WRONG DATA: disk {label} of {vm or 'no VM'}{place} {found}"
+
+
+def _replica_difference(
+    host: Host, directory: str, file: index.DiskFile, label: str, vm: Vm
+) -> str:
+    disk = vm.disks[label]
+    if file.size_bytes != disk.size_mib * MIB:
+        return f"has {file.size_bytes} bytes, not {disk.size_mib} MiB"
+    # The index has the disk's size. The file grows only when it is next written or promoted.
+    return file_difference(host, f"{directory}/{file.file}", label, disk, may_be_short=True)
 
 
 def _check_replica(cluster: Cluster, name: str, vm: Vm, applied_at_ms: int) -> None:
@@ -92,11 +108,12 @@ def _check_replica(cluster: Cluster, name: str, vm: Vm, applied_at_ms: int) -> N
         if stored.whole.disks.keys() != labels.keys():
             found = f"the disks are {list(stored.whole.disks)}, not {labels}"
         else:
-            paths = {labels[key]: f"{directory}/{d.file}" for key, d in stored.whole.disks.items()}
             found = "; ".join(
                 f"disk {label} {text}"
-                for label, disk in vm.disks.items()
-                if (text := file_difference(host, paths[label], label, disk))
+                for key, label in labels.items()
+                if (
+                    text := _replica_difference(host, directory, stored.whole.disks[key], label, vm)
+                )
             )
         if stored.whole.taken_at_ms > applied_at_ms and index.read(host.path(directory)) == stored:
             assert not found, f"WRONG DATA in the replica of {name}: {found}"
