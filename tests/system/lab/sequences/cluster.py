@@ -102,9 +102,8 @@ class Cluster:
 
     def repair(self) -> None:
         """Start the hosts and uncordon the nodes that an earlier run has left off or cordoned."""
-        for name, host in self.hosts.items():
-            if not host.init:
-                self.env.lab("start", name)
+        for host in self.hosts.values():
+            _start_if_off(host)
         self.wait_healthy()
         for name in self.hosts:
             self.client.uncordon_node(name)
@@ -217,6 +216,11 @@ def _writable_disks(definition: Path) -> set[str | None]:
     return {source.get("file") for disk in disks for source in disk.iterfind("source")}
 
 
+def _start_if_off(host: Host) -> None:
+    if not host.init:
+        host.lab("start", host.name)
+
+
 def _configure(host: Host) -> None:
     qemu_settings = host.path("/etc/libvirt/qemu.conf")
     if _SHORT_CPU_PROBE in (text := qemu_settings.read_text()):
@@ -235,7 +239,7 @@ def sequence_cluster(name: str, existing: str = "") -> Iterator[Cluster]:
 
     :param existing: a running lab of three hosts to use instead, which is not removed.
     """
-    with lab_environment(name, existing) as env:
+    with lab_environment(name, existing, prepare=_start_if_off) as env:
         with ThreadPoolExecutor() as threads:
             list(threads.map(_configure, env.hosts.values()))
         cluster = Cluster(env)
