@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from blixard.model import standby
 from blixard.model.cluster import MemberClock
 from blixard.model.ha import HaMode
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
@@ -157,7 +158,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_disk_damaged", "vm/web", "'blixard vm recover web'", [DAMAGED]),
     ("vm_disk_damaged", "vm/web", "backup restore", [DAMAGED, NO_REPLICA]),
     ("replica_damaged", "vm/web", "storage of n2",
-     [vm(standbys=(StandbyRecord(node="n2", error="bad block", damaged=True),))]),
+     [vm(standbys=(StandbyRecord(node="n2", error=standby.DAMAGED),))]),
     ("replication_lagging", "vm/web", "bring back n2", [lose("n2")]),
     ("volume_detached", "volume/data", "when node n1 is back",
      [add_unreplicated_volume, lose("n1"), World.seconds_until_failover]),
