@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.tenant import named
+from blixard.model.verification import VerificationRecord
 
 RECOVERY_LEVEL = 12
 """Feature level that adds failover and the records of old disks."""
@@ -28,6 +29,8 @@ class RecoveryRecord(Value, frozen=True):
     `awaits_takeover` is UNSET for a failover to a replica. For a VM on a shared pool, it is True
     until the new node has taken the disks over, and False afterwards.
 
+    `verification` is UNSET unless the replica was promoted before all its data was verified.
+
     `detached_volumes` maps the name of each volume that a failover had to detach to its UUID.
     """
 
@@ -37,6 +40,7 @@ class RecoveryRecord(Value, frozen=True):
     copy_at_ms: int
     awaits_takeover: bool | UnsetType = UNSET
     detached_volumes: dict[str, str] | UnsetType = UNSET
+    verification: VerificationRecord | UnsetType = UNSET
 
 
 class VmRecovery(Value, frozen=True):
@@ -78,6 +82,7 @@ class OldDiskRecord(Value, frozen=True):
     new locations, and is empty until then. While `paths` is empty, the node may still have the VM's
     domain, and even a running guest. `split_brain_at_ms` is when the node reported that this guest
     was still running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
+    `handed_over` is True if the node had ended the guest before the failover; otherwise UNSET.
     """
 
     id: str
@@ -91,6 +96,7 @@ class OldDiskRecord(Value, frozen=True):
     deleting: bool = False
     tenant: str | UnsetType = UNSET
     split_brain_at_ms: int | UnsetType = UNSET
+    handed_over: bool | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -140,6 +146,8 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
     has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value
     is the sequence number of the lease's last renewal.
+
+    A confirmed handover in the VM's record also replaces `host_is_off`.
     """
 
     uuid: str
@@ -155,12 +163,14 @@ class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
     """Reports that a replica was promoted to be the VM's disks.
 
     `epoch` is the epoch of the promoting node's run permit, and `copy_at_ms` is the time of the
-    replica's checkpoint.
+    replica's checkpoint. `unverified_bytes` is set if the node verifies that much data afterwards
+    (from BACKGROUND_VERIFICATION_LEVEL on).
     """
 
     uuid: str
     epoch: int
     copy_at_ms: int
+    unverified_bytes: int | UnsetType = UNSET
 
 
 class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
