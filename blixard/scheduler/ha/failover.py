@@ -181,7 +181,19 @@ def plan_failovers(
                 for assignment in possible
                 if not assignment.starts or assignment.vm.spec.autostart_order == turn
             ]
+        commands += [_command(found, lease.renewal) for found in _deletions(state, lease.node)]
     return commands
+
+
+def _deletions(state: ClusterState, node: str) -> list[Assignment]:
+    """Choose the nodes that finish the deletion of a fenced node's armed VMs on shared pools."""
+    vms = (vm for vm in state.vms_on(node) if failover.can_delete_elsewhere(state, vm))
+    assignments = (
+        choose_target(state, vm, state.clock_ms)
+        for vm in in_start_order(state, vms)
+        if vm.is_armed and vm.spec.ha is HaMode.RESTART and vm.moving is UNSET
+    )
+    return [assignment for assignment in assignments if assignment.target]
 
 
 def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:

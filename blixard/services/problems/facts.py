@@ -11,6 +11,8 @@ from blixard.model.requests import NodeObservations
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import ScopedState
 
+PER_KIND_MAX = 100
+"""Bounds the size of a reply and the number of metric series when a failure affects many VMs."""
 ASK_ADMINISTRATOR = "ask an administrator of the cluster"
 
 

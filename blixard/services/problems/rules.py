@@ -14,10 +14,8 @@ from msgspec.structs import replace
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems import backups, certificates, nodes, operations, quorum, storage, vms
-from blixard.services.problems.facts import Facts
+from blixard.services.problems.facts import PER_KIND_MAX, Facts
 
-PER_KIND_MAX = 100
-"""Bounds the size of a reply and the number of metric series when a failure affects many VMs."""
 RESTORE_QUORUM = "restore the quorum first. Until then, this entry may be out of date"
 
 _Rule = Callable[[Facts], Iterable[Problem]]

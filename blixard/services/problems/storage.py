@@ -16,6 +16,7 @@ from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
 from blixard.state.replication.old_disks import disks_using_space
+from blixard.state.replication.verification import needs_other_copies
 
 FREE_SPACE_MIN = 0.1
 
@@ -136,16 +137,19 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             detail = f"the files use {format_bytes(disk.size_bytes)}"
         else:
             continue
+        remedy = (
+            "save the data that you need from the files in 'blixard vm old-disk list', then run "
+            f"'blixard vm old-disk delete {disk.id}'"
+        )
+        if (vm := facts.state.vms.get(disk.vm)) is not None and needs_other_copies(vm):
+            remedy = "keep the old disk until the VM's current disks are known to be intact"
         yield Problem(
             kind=kind,
             subject=f"old-disk/{disk.id}",
             severity=severity,
             summary=summary,
             detail=detail,
-            remedy=facts.privileged(
-                "save the data that you need from the files in 'blixard vm old-disk list', then "
-                f"run 'blixard vm old-disk delete {disk.id}'"
-            ),
+            remedy=facts.privileged(remedy),
             node=disk.node,
             tenant=disk.owner,
         )

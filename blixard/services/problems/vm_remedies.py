@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
+from blixard.scheduler.ha import faults
+from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.services.problems.facts import Facts
+from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
 from blixard.state.placement.capacity import capacity_blocker
-from blixard.state.pools.disks import node_blocker
+from blixard.state.replication.verification import corrupt_disks, corruption_remedy, is_verifying
 from blixard.state.vm.disk_damage import known_damage
 
 
@@ -40,6 +42,8 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     """Return how to replace a VM's damaged disk."""
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
+    if corrupt_disks(vm):
+        return facts.privileged(corruption_remedy(vm))
     if command := _recover_command(facts, vm, host_is_off=False):
         return facts.privileged(f"fail over to the replica with '{command}'")
     return (
@@ -55,10 +59,8 @@ def for_down_guest(facts: Facts, vm: VmRecord) -> str:
         return for_damaged_disk(facts, vm)
     if vm.moving:
         return f"wait for the migration: see 'blixard operation show {vm.moving}'"
-    if node_blocker(state, vm, vm.node):
-        return facts.privileged(f"make the VM's pools available on node {vm.node}")
-    if vm.state is VmState.PAUSED:
-        return f"remove the cause, then run 'blixard vm resume {vm.name}'"
+    if faults.vm_fault(state, vm) or faults.has_disk_error(state, vm):
+        return facts.privileged(fault_remedy(state, vm))
     if vm.node in state.cordons:
         return facts.privileged(f"run 'blixard node uncordon {vm.node}', then {start}")
     if state.placement_rules.enforced and capacity_blocker(state, vm.node, vm, on=True):
@@ -66,14 +68,31 @@ def for_down_guest(facts: Facts, vm: VmRecord) -> str:
     return f"remove the cause, then run {start}"
 
 
+def for_protection(facts: Facts, vm: VmRecord) -> str:
+    """Return how a working VM gets its replicas or its automatic failover back."""
+    state, show = facts.state, f"see 'blixard vm show {vm.name}'"
+    if known_damage(vm):
+        return for_damaged_disk(facts, vm)
+    if is_verifying(vm):
+        return f"wait for the verification: {show}"
+    if vm.moving:
+        return f"wait for the migration: see 'blixard operation show {vm.moving}'"
+    replica_nodes = [replica.node for replica in vm.kept_standbys]
+    if lost := [node for node in replica_nodes if unreachable_since(state, node)]:
+        return facts.privileged(f"bring back {join_names(lost)}")
+    return f"protection resumes by itself once the cause is gone: {show}"
+
+
 def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str:
     """Return how to resolve a volume that a failover left behind."""
+    delete = f"blixard volume delete {volume.name}"
     attach = f"attach the volume to VM {vm.name} again"
     if volume.node != vm.node:
         attach = f"migrate VM {vm.name} to {volume.node} and attach the volume again"
     if unreachable_since(facts.state, volume.node):
         attach = f"when node {volume.node} is back, {attach}"
-    return f"{attach}. If its data is not needed, run 'blixard volume delete {volume.name}'"
+        delete += " --no-wait"
+    return f"{attach}. If its data is not needed, run '{delete}'"
 
 
 def _recover_command(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:

@@ -1,28 +1,37 @@
-"""Finds the problems of VMs, in one pass over the VMs that the caller may see. Pure."""
+"""Finds the problems of VMs, in one pass over the VMs that the caller may see. Pure.
+
+`_classify` takes constant time for each VM. An explanation may plan a failover, which considers
+every node, so only the problems that fit into a reply are explained.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from blixard.model.ha import HaMode, HaState, VmHa
+from blixard.model.ha import HaMode, HaState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power, VmState
+from blixard.model.vm import VmState
+from blixard.scheduler.ha import faults
 from blixard.services.problems import vm_remedies as remedies
-from blixard.services.problems.facts import Facts
+from blixard.services.problems.facts import PER_KIND_MAX, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import is_lagging, replication_status
 from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools.disks import node_blocker
 from blixard.state.replication import detached_volumes
+from blixard.state.replication.verification import describe_verification, is_verifying
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 
-_DISK_ERRORS = ("disk error", "I/O error", "no space left")
-"""Parts of a paused guest's status. Other pauses, such as for a snapshot, end by themselves."""
+
+class _Explanation(NamedTuple):
+    predicate: str
+    """The rest of a sentence that begins with the VM's name."""
+    detail: str = ""
+    remedy: str = ""
 
 
 def ha_disarmed(facts: Facts) -> Iterator[Problem]:
@@ -40,166 +49,145 @@ def ha_disarmed(facts: Facts) -> Iterator[Problem]:
 
 def all_vms(facts: Facts) -> Iterator[Problem]:
     """Report the problems of each VM."""
-    for vm in facts.state.visible_vms():
-        is_reachable = not unreachable_since(facts.state, vm.node)
-        if vm.deleting:
-            if not is_reachable:
-                yield _waiting_deletion(facts, vm)
-            continue
-        ha = vm_ha(vm, facts.state, facts.now_ms)
-        if outage := _outage(facts, vm, ha):
-            yield outage
-        elif is_reachable:
-            yield from _reduced_protection(facts, vm, ha)
-            yield from _pending_restart(facts, vm)
-        yield from _damage(facts, vm)
-        yield from _detached_volumes(facts, vm)
+    counts = Counter[ProblemKind]()
+    for vm in facts.state.vms_sorted():
+        for kind in _classify(facts, vm):
+            counts[kind] += 1
+            severity, explain = _KINDS[kind]
+            explanation = (explain if counts[kind] <= PER_KIND_MAX else _unexplained)(facts, vm)
+            yield Problem(
+                kind=kind,
+                subject=f"vm/{vm.name}",
+                severity=severity,
+                summary=f"VM {vm.name} {explanation.predicate}",
+                detail=explanation.detail,
+                remedy=explanation.remedy,
+                node=vm.node,
+                tenant=vm.owner,
+            )
+        for volume in detached_volumes.unresolved(facts.state, vm):
+            yield Problem(
+                kind=ProblemKind.VOLUME_DETACHED,
+                subject=f"volume/{volume.name}",
+                severity=Severity.WARNING,
+                summary=f"a failover detached volume {volume.name} from VM {vm.name}",
+                detail=f"only node {volume.node} has the volume",
+                remedy=remedies.for_detached_volume(facts, vm, volume),
+                node=volume.node,
+                tenant=vm.owner,
+            )
 
 
-def _problem(
-    vm: VmRecord,
-    kind: ProblemKind,
-    severity: Severity,
-    *,
-    summary: str,
-    detail: str = "",
-    remedy: str,
-) -> Problem:
-    return Problem(
-        kind=kind,
-        subject=f"vm/{vm.name}",
-        severity=severity,
-        summary=summary,
-        detail=detail,
-        remedy=remedy,
-        node=vm.node,
-        tenant=vm.owner,
-    )
-
-
-def _outage(facts: Facts, vm: VmRecord, ha: VmHa | None) -> Problem | None:
-    """Return the problem of a VM that should run, and is not known to run."""
-    state, kind, detail = facts.state, ProblemKind.VM_DOWN, vm.report.message
-    should_run = is_on(vm, state.operations)
-    if ha and ha.state is HaState.FAILING_OVER and should_run:
-        summary, detail = "is failing over", ha.message
-        remedy = "wait for the failover: see 'blixard cluster ha status'"
-    elif unreachable_since(state, vm.node):
-        if not should_run and vm.state is not VmState.FAILED:
-            return None
-        kind, summary = ProblemKind.VM_UNREACHABLE, f"is on the unreachable node {vm.node}"
-        detail, remedy = ha.message if ha else "", remedies.for_lost_host(facts, vm)
-    elif summary := _local_outage(facts, vm):
-        remedy = remedies.for_down_guest(facts, vm)
-    else:
-        return None
-    return _problem(
-        vm,
-        ProblemKind.HA_VM_DOWN if ha else kind,
-        Severity.CRITICAL,
-        summary=f"VM {vm.name} {summary}",
-        detail=detail,
-        remedy=remedy,
-    )
-
-
-def _local_outage(facts: Facts, vm: VmRecord) -> str:
-    if vm.state is VmState.FAILED:
-        return "has failed"
-    is_paused_by_host = vm.state is VmState.PAUSED and vm.power is Power.RUNNING
-    if is_paused_by_host and any(error in vm.report.message for error in _DISK_ERRORS):
-        return "is paused after a disk error"
-    if vm.state is VmState.STARTING and node_blocker(facts.state, vm, vm.node):
-        return "cannot start without its pool"
-    return ""
-
-
-def _reduced_protection(facts: Facts, vm: VmRecord, ha: VmHa | None) -> Iterator[Problem]:
-    state = facts.state
-    if vm.state is VmState.CREATING:
+def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
+    state, has_ha = facts.state, vm.spec.ha is HaMode.RESTART
+    is_unreachable = unreachable_since(state, vm.node)
+    if vm.deleting:
+        if is_unreachable:
+            yield ProblemKind.VM_DELETION_WAITING
         return
-    if is_lagging(vm, state, facts.now_ms):
-        replication = replication_status(vm, state, facts.now_ms)
-        lost = [found.node for found in vm.kept_standbys if unreachable_since(state, found.node)]
-        yield _problem(
-            vm,
-            ProblemKind.REPLICATION_LAGGING,
-            Severity.WARNING,
-            summary=f"VM {vm.name} has too few current replicas",
-            detail=replication.message if replication else "",
-            remedy=facts.privileged(f"bring back {join_names(lost)}")
-            if lost
-            else "replication catches up by itself once the cause is gone: see "
-            f"'blixard vm show {vm.name}'",
-        )
-    if ha and ha.state is HaState.UNPROTECTED and not state.ha_disarmed:
-        yield _problem(
-            vm,
-            ProblemKind.HA_VM_UNPROTECTED,
-            Severity.WARNING,
-            summary=f"VM {vm.name} would not fail over automatically",
-            detail=ha.message,
-            remedy="protection resumes by itself once the cause is gone: see "
-            "'blixard cluster ha status'",
-        )
+    if is_unreachable:
+        if is_on(vm, state.operations) or vm.state is VmState.FAILED:
+            yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
+    elif _is_down(facts, vm):
+        yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
+    elif vm.state is not VmState.CREATING:
+        yield from _classify_working(facts, vm)
+    if known_damage(vm):
+        yield ProblemKind.VM_DISK_DAMAGED
+    if any(replica.is_damaged for replica in vm.kept_standbys):
+        yield ProblemKind.REPLICA_DAMAGED
 
 
-def _damage(facts: Facts, vm: VmRecord) -> Iterator[Problem]:
-    if damage := known_damage(vm):
-        yield _problem(
-            vm,
-            ProblemKind.VM_DISK_DAMAGED,
-            Severity.CRITICAL,
-            summary=f"VM {vm.name} has a damaged disk on {vm.node}",
-            detail=describe_damage(damage),
-            remedy=remedies.for_damaged_disk(facts, vm),
-        )
-    if errors := {found.node: found.error for found in vm.kept_standbys if found.is_damaged}:
-        yield _problem(
-            vm,
-            ProblemKind.REPLICA_DAMAGED,
-            Severity.WARNING,
-            summary=f"VM {vm.name} has a damaged replica",
-            detail=join_reasons(errors),
-            remedy=facts.privileged(
-                f"check the storage of {join_names(errors)}. Node {vm.node} sends a new replica"
-            ),
-        )
+def _is_down(facts: Facts, vm: VmRecord) -> bool:
+    state = facts.state
+    if vm.state is VmState.FAILED or faults.has_disk_error(state, vm):
+        return True
+    is_failing_over = vm.recovering or vm.current_attempt or vm.current_handover
+    return bool(faults.vm_fault(state, vm) or (is_failing_over and faults.should_run(state, vm)))
 
 
-def _detached_volumes(facts: Facts, vm: VmRecord) -> Iterator[Problem]:
-    for volume in detached_volumes.unresolved(facts.state, vm):
-        problem = _problem(
-            vm,
-            ProblemKind.VOLUME_DETACHED,
-            Severity.WARNING,
-            summary=f"a failover detached volume {volume.name} from VM {vm.name}",
-            detail=f"only node {volume.node} has the volume",
-            remedy=remedies.for_detached_volume(facts, vm, volume),
-        )
-        yield replace(problem, subject=f"volume/{volume.name}", node=volume.node)
-
-
-def _pending_restart(facts: Facts, vm: VmRecord) -> Iterator[Problem]:
+def _classify_working(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
+    if is_lagging(vm, facts.state, facts.now_ms):
+        yield ProblemKind.REPLICATION_LAGGING
+    # Each node disarms its VMs that could not fail over, so no failover has to be planned here.
+    if vm.spec.ha is HaMode.RESTART and not (vm.is_armed or facts.state.ha_disarmed):
+        yield ProblemKind.HA_VM_UNPROTECTED
     if vm.reboot_required:
-        is_possible = vm.state is VmState.RUNNING and vm.node not in facts.state.cordons
-        yield _problem(
-            vm,
-            ProblemKind.VM_RESTART_REQUIRED,
-            Severity.INFO,
-            summary=f"VM {vm.name} needs a restart to apply changes",
-            remedy=f"run 'blixard vm restart {vm.name}'"
-            if is_possible
-            else "restart the VM once it runs on a node that is not cordoned",
-        )
+        yield ProblemKind.VM_RESTART_REQUIRED
 
 
-def _waiting_deletion(facts: Facts, vm: VmRecord) -> Problem:
-    return _problem(
-        vm,
-        ProblemKind.VM_DELETION_WAITING,
-        Severity.WARNING,
-        summary=f"the deletion of VM {vm.name} is waiting for node {vm.node}",
-        detail="the VM's name and volumes stay in use until then",
-        remedy=remedies.for_lost_host(facts, vm),
+def _unexplained(facts: Facts, vm: VmRecord) -> _Explanation:
+    return _Explanation("needs attention", remedy=f"see 'blixard vm show {vm.name}'")
+
+
+def _outage(facts: Facts, vm: VmRecord) -> _Explanation:
+    ha = vm_ha(vm, facts.state, facts.now_ms)
+    wait = f"wait for the failover: see 'blixard vm show {vm.name}'"
+    if ha and ha.state is HaState.FAILING_OVER:
+        return _Explanation("is failing over", ha.message, wait)
+    if unreachable_since(facts.state, vm.node):
+        predicate = f"is on the unreachable node {vm.node}"
+        return _Explanation(predicate, ha.message if ha else "", remedies.for_lost_host(facts, vm))
+    fault, has_failed = faults.vm_fault(facts.state, vm), vm.state is VmState.FAILED
+    if vm.current_handover or (vm.recovering and not (fault or has_failed)):
+        return _Explanation("is failing over", vm.report.message, wait)
+    predicate = "has failed" if has_failed else f"cannot run on node {vm.node}"
+    return _Explanation(predicate, fault or vm.report.message, remedies.for_down_guest(facts, vm))
+
+
+def _lagging(facts: Facts, vm: VmRecord) -> _Explanation:
+    replication = replication_status(vm, facts.state, facts.now_ms)
+    detail = replication.message if replication else ""
+    return _Explanation("has too few current replicas", detail, remedies.for_protection(facts, vm))
+
+
+def _unprotected(facts: Facts, vm: VmRecord) -> _Explanation:
+    ha = vm_ha(vm, facts.state, facts.now_ms)
+    assert ha is not None, "the VM has high availability"
+    return _Explanation(
+        "would not fail over automatically",
+        describe_verification(vm) if is_verifying(vm) else ha.message,
+        remedies.for_protection(facts, vm),
     )
+
+
+def _damaged_disk(facts: Facts, vm: VmRecord) -> _Explanation:
+    return _Explanation(
+        f"has a damaged disk on {vm.node}",
+        describe_damage(known_damage(vm)),
+        remedies.for_damaged_disk(facts, vm),
+    )
+
+
+def _damaged_replica(facts: Facts, vm: VmRecord) -> _Explanation:
+    errors = {replica.node: replica.error for replica in vm.kept_standbys if replica.is_damaged}
+    remedy = f"check the storage of {join_names(errors)}. Node {vm.node} sends a new replica"
+    return _Explanation("has a damaged replica", join_reasons(errors), facts.privileged(remedy))
+
+
+def _pending_restart(facts: Facts, vm: VmRecord) -> _Explanation:
+    remedy = "restart the VM once it runs on a node that is not cordoned"
+    if vm.state is VmState.RUNNING and vm.node not in facts.state.cordons:
+        remedy = f"run 'blixard vm restart {vm.name}'"
+    return _Explanation("needs a restart to apply changes", remedy=remedy)
+
+
+def _waiting_deletion(facts: Facts, vm: VmRecord) -> _Explanation:
+    return _Explanation(
+        f"is waiting for node {vm.node} to delete it",
+        "the VM's name and volumes stay in use until then",
+        remedies.for_lost_host(facts, vm),
+    )
+
+
+_KINDS: dict[ProblemKind, tuple[Severity, Callable[[Facts, VmRecord], _Explanation]]] = {
+    ProblemKind.HA_VM_DOWN: (Severity.CRITICAL, _outage),
+    ProblemKind.VM_DOWN: (Severity.CRITICAL, _outage),
+    ProblemKind.VM_UNREACHABLE: (Severity.CRITICAL, _outage),
+    ProblemKind.VM_DISK_DAMAGED: (Severity.CRITICAL, _damaged_disk),
+    ProblemKind.REPLICA_DAMAGED: (Severity.WARNING, _damaged_replica),
+    ProblemKind.REPLICATION_LAGGING: (Severity.WARNING, _lagging),
+    ProblemKind.HA_VM_UNPROTECTED: (Severity.WARNING, _unprotected),
+    ProblemKind.VM_DELETION_WAITING: (Severity.WARNING, _waiting_deletion),
+    ProblemKind.VM_RESTART_REQUIRED: (Severity.INFO, _pending_restart),
+}

@@ -126,18 +126,18 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
         return Verdict(PoolFencing.NONE)
     if hazard := mount_hazard(mount_of(pool, node)):
         return Verdict(PoolFencing.UNSAFE, hazard)
-    results = {
-        other: {
+    failed = []
+    for other in (name for name in pool.verified if name != node):
+        results = {
             sees_locks(pool, holder=node, observer=other),
             sees_locks(pool, holder=other, observer=node),
         }
-        for other in pool.verified
-        if other != node
-    }
-    if {True} in results.values():
-        return Verdict(PoolFencing.SAFE)
-    if failed := ", ".join(other for other, found in results.items() if False in found):
-        reason = f"file locks do not work between this node and {failed}: {_LOCK_REMEDY}"
+        if results == {True}:
+            return Verdict(PoolFencing.SAFE)
+        if False in results:
+            failed.append(other)
+    if failed:
+        reason = f"file locks do not work between this node and {', '.join(failed)}: {_LOCK_REMEDY}"
         return Verdict(PoolFencing.UNSAFE, reason)
     return Verdict(PoolFencing.UNVERIFIED, _UNTESTED)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import standby
@@ -25,11 +26,13 @@ from blixard.model.replicated.members import MemberRole
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
+from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DiskSpec, Power, VmState
-from blixard.model.vm_recovery import OldDiskRecord
+from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
 from blixard.services.problems.certificates import DAY_MS
-from blixard.services.problems.rules import PER_KIND_MAX, RESTORE_QUORUM, truncate
+from blixard.services.problems.facts import PER_KIND_MAX
+from blixard.services.problems.rules import RESTORE_QUORUM, truncate
 from blixard.services.problems.service import LIST_METHODS
 from tests.cli.test_conventions import parse
 from tests.services.problems.world import RELAY, World
@@ -105,12 +108,22 @@ def migration(state: OperationState, key: str = "2b") -> Step:
     return put("operations", key, OperationRecord(id=key, kind=kind, way=way, state=state, **route))
 
 
+def verification(**fields: Any) -> Step:
+    recovery = RecoveryRecord(source="n3", epoch=0, at_ms=1, copy_at_ms=1)
+    return vm(recovery=replace(recovery, verification=VerificationRecord(**fields)))
+
+
+DAMAGE = (DiskDamageRecord(volume="", problem="is corrupt"),)
+CORRUPT = verification(state=VerificationState.DAMAGED, damage=DAMAGE)
+DISARMED = vm(armed_epoch=UNSET)
 FAILED = report(state=VmState.FAILED)
-DAMAGED = vm(disk_damage=(DiskDamageRecord(volume="", problem="is corrupt"),))
+DAMAGED = vm(disk_damage=DAMAGE)
 NO_REPLICA = vm(standbys=())
 DISK_ERROR = put("health", "n1", NodeHealth(disk_errors=("web",)))
 SCHEDULE = ScheduleRecord(
-    spec=BackupScheduleSpec(name="often", vms=("web",), every_seconds=60), tenant="default"
+    spec=BackupScheduleSpec(name="often", vms=("web",), every_seconds=60),
+    tenant="default",
+    since_ms=1,
 )
 SOON = {"certificate_expires_at_ms": 9 * DAY_MS}
 
@@ -147,7 +160,12 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("ha_vm_down", "vm/web", "wait for the failover", [lose("n1")]),
     ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),
     ("ha_vm_down", "vm/web", "vm start web", [FAILED]),
-    ("ha_vm_unprotected", "vm/web", "ha status", [NO_REPLICA]),
+    ("ha_vm_unprotected", "vm/web", "resumes by itself", [NO_REPLICA, DISARMED]),
+    ("ha_vm_unprotected", "vm/web", "wait for the verification", [verification(), DISARMED]),
+    ("vm_disk_damaged", "vm/web", "accept the damage", [CORRUPT]),
+    ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), CORRUPT]),
+    ("vm_down", "vm/web", "make the pool available",
+     [without_ha, on_pool, lambda world: world.add_pool(problem="gone")]),
     ("vm_unreachable", "vm/web", "web --host-is-off', which loses", [without_ha, lose("n1")]),
     ("vm_unreachable", "vm/web", "recover web --host-is-off'", [without_ha, on_pool, lose("n1")]),
     ("vm_unreachable", "vm/web", "backup restore", [without_ha, NO_REPLICA, lose("n1")]),
