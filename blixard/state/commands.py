@@ -42,9 +42,18 @@ from blixard.state.network import security_groups
 from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
-from blixard.state.replication import old_disks, split_brains, verification
+from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
-from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
+from blixard.state.vm import (
+    addresses,
+    clones,
+    crashes,
+    disk_damage,
+    permits,
+    snapshots,
+    verification,
+    volumes,
+)
 from blixard.state.vm import lifecycle as vms
 
 

@@ -20,10 +20,10 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks
 from blixard.state.pools.disks import StoredDisk
-from blixard.state.replication.verification import is_verifying
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
 from blixard.state.vm.streaming import streaming_blocker
+from blixard.state.vm.verification import is_verifying
 
 RuleResult = tuple[ClusterState, str]
 MoveCommand = BeginDiskMove | EndDiskMove | ForgetObsoleteDisk

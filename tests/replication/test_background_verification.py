@@ -23,8 +23,8 @@ from blixard.services.views import records as views
 from blixard.state.disk_moves import move_blocker
 from blixard.state.pools.disks import disks_of
 from blixard.state.replication.last_copies import vms_with_last_replica_on
-from blixard.state.replication.verification import is_verifying, verification_of
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import is_verifying, verification_of
 from tests.reconcile.migration.test_snapshots import revert, snapshot
 from tests.replication.test_damage import damaged_vms
 from tests.replication.test_failover import wait_running, with_volume

@@ -111,12 +111,9 @@ class FakeBackend(
         async with prepare_storage(domain, make_placeholder):
             self._inject_fault("define:commit", domain.uuid)
             size = await asyncio.to_thread(placeholder_bytes, Path(domain.overlay.path))
-            record = msgspec.structs.replace(
-                existing or await asyncio.to_thread(self._store.new_record, domain),
-                domain=domain,
-                disk_bytes=size,
-                reverting=0,
-            )
+            if existing is None:
+                existing = await asyncio.to_thread(self._store.new_record, domain)
+            record = msgspec.structs.replace(existing, domain=domain, disk_bytes=size, reverting=0)
             async with self._name_lock:
                 self._check_name(domain)
                 await self._save(record)

@@ -10,7 +10,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.target import advance_migration
 from blixard.scheduler.placement.replica_warnings import has_replica_on
-from blixard.state.replication.verification import (
+from blixard.state.vm.verification import (
     corrupt_disks,
     describe_verification,
     is_verifying,

@@ -27,7 +27,7 @@ from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
-from blixard.state.replication.verification import needs_other_copies
+from blixard.state.vm.verification import needs_other_copies
 
 _log = structlog.get_logger(__name__)
 

@@ -12,9 +12,9 @@ from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.pools.disks import node_blocker
-from blixard.state.replication.verification import is_verifying
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.permits import busy_message
+from blixard.state.vm.verification import is_verifying
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 """The delay after the first failure, the second, and so on; at most one replication interval."""

@@ -31,8 +31,8 @@ from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
 from blixard.scheduler.replication.targets import choose_replica_nodes
 from blixard.state.liveness import unreachable_since
-from blixard.state.replication.verification import is_verifying
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import is_verifying
 
 _log = structlog.get_logger(__name__)
 

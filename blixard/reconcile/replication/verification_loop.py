@@ -18,8 +18,8 @@ from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.replication import plan
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.replication.promoted import PromotedDisks
-from blixard.state.replication.verification import is_verifying, verification_of
 from blixard.state.vm.disk_damage import describe_damage
+from blixard.state.vm.verification import is_verifying, verification_of
 
 CONCURRENCY = 2
 """How many VMs are read at once. There is no rate limit, because replication waits meanwhile."""

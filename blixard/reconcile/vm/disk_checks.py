@@ -22,9 +22,9 @@ from blixard.model.vm import VmState
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.pools.disks import disks_of
-from blixard.state.replication.verification import corrupt_disks, corruption_remedy
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.permits import busy_message
+from blixard.state.vm.verification import corrupt_disks, corruption_remedy
 
 RETRY_SECONDS = 30.0
 

@@ -22,8 +22,8 @@ from blixard.replication import unverified
 from blixard.replication.promotion import PromotionProgress
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import old_files_blocker
-from blixard.state.replication.verification import describe_progress
 from blixard.state.tables.operations import leftover_operation
+from blixard.state.vm.verification import describe_progress
 
 PROGRESS_SECONDS = 3.0
 

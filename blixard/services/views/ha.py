@@ -9,11 +9,11 @@ from blixard.scheduler.ha import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
+from blixard.scheduler.ha.failover_time import expected_failover_time
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
-from blixard.scheduler.replication.failover_time import expected_failover_time
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms

@@ -12,13 +12,13 @@ from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
 from blixard.scheduler.replication.targets import replica_placement_warning
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
-from blixard.state.replication.verification import (
+from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.streaming import streaming_blocker
+from blixard.state.vm.verification import (
     describe_verification,
     is_verifying,
     verification_of,
 )
-from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.streaming import streaming_blocker
 
 
 def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | None:

@@ -10,8 +10,8 @@ from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
-from blixard.state.replication.verification import corrupt_disks, is_verifying
 from blixard.state.vm.disk_damage import describe_damage, known_damage
+from blixard.state.vm.verification import corrupt_disks, is_verifying
 
 
 def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:

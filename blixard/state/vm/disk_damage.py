@@ -16,9 +16,9 @@ from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDam
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
-from blixard.state.replication.verification import corrupt_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
+from blixard.state.vm.verification import corrupt_disks
 
 
 def report(
