@@ -73,7 +73,7 @@ def corruption_remedy(vm: VmRecord) -> str:
     replacement = (
         f"run 'blixard vm recover {vm.name}' to return to a replica from before the failover"
         if vm.has_copy
-        else f"run 'blixard vm backup restore {vm.name} --replace' if the VM has a backup"
+        else f"stop the VM and run 'blixard vm backup restore {vm.name} --replace'"
     )
     options = "--copies 0 --ha none" if vm.spec.ha is HaMode.RESTART else "--copies 0"
     return (

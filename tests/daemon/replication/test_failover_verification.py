@@ -1,0 +1,65 @@
+"""A failover to a replica with corrupt data, through the CLI of real daemons."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.hypervisor.fake import content
+from blixard.model.verification import VerificationState
+from blixard.replication import promotion
+from blixard.state.liveness import unreachable_since
+from blixard.state.vm.verification import corrupt_disks, is_verifying
+from tests.daemon.replication.test_failover_and_restore import Pair, pair
+from tests.replication.test_verify import flip_in
+
+__all__ = ["pair"]
+pytestmark = pytest.mark.slow
+
+
+async def lose_disk_and_damage_replica(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(promotion, "SMALL_BYTES", 0)
+    vm = await pair.vm("web1", "node1")
+    disk = pair.layout("node1").vm(vm.uuid).disk
+    content.write(disk, 0, b"important")
+    await pair.run("vm backup create web1 --store nas")
+    await pair.run("vm update web1 --copies 1 --copy-every 1h")
+    await pair.until(lambda state: state.vm("web1").has_copy)
+    (replica,) = pair.layout("node2").replicas.glob("*/disk-*")
+    flip_in(replica, b"important")
+    disk.unlink()
+
+
+@pytest.mark.parametrize(
+    "remedy", ["vm backup restore web1 --replace", "vm update web1 --copies 0"]
+)
+async def test_advised_remedy_clears_the_damage(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, remedy: str
+) -> None:
+    await lose_disk_and_damage_replica(pair, monkeypatch)
+    assert "web1 is running on node2" in await pair.run("vm recover web1")
+    await pair.until(lambda state: not is_verifying(state.vm("web1")))
+    verification = (await pair.client.vm("web1")).status.protection.verification
+    assert verification.state is VerificationState.DAMAGED
+    assert "running (disk damaged)" in await pair.run("vm list")
+    assert f"'blixard {remedy}'" in await pair.run("vm show web1")
+
+    if "restore" in remedy:
+        await pair.run("vm stop web1")
+    await pair.run(remedy)
+    await pair.until(lambda state: not corrupt_disks(state.vm("web1")))
+    await pair.run("vm update web1 --copies 1")
+    await pair.until(lambda state: state.vm("web1").has_copy)
+
+
+async def test_setting_keeps_the_guest_off_corrupt_data(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pair.stop_second()
+    strict = replace(pair.second_settings.vm, verify_before_failover=True)
+    pair.second_settings = replace(pair.second_settings, vm=strict)
+    await pair.start_second()
+    await pair.until(lambda state: not unreachable_since(state, "node2"))
+    await lose_disk_and_damage_replica(pair, monkeypatch)
+    assert "has corrupt data at byte 0" in await pair.run("vm recover web1", code=None)
+    assert pair.first.state.vm("web1").recovering
