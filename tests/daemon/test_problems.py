@@ -97,8 +97,10 @@ def test_the_remedies_resolve_the_loss_of_a_host(cluster: WebCluster) -> None:
     for disk in client.old_disks():
         kind = "split_brain" if disk.split_brain_at_ms else "old_disk"
         follow_remedy(cluster, kind, f"old-disk/{disk.id}")
+    client.wait_operation(client.migrate_vm("pooled", "n3").id)
     client.wait_operation(client.drain_node("n3").operation.id)
     follow_remedy(cluster, "node_cordoned", "node/n3")
+    assert client.vm("pooled").node == "n3"
 
 
 async def test_a_voter_and_an_agent_answer_while_the_other_voters_hang() -> None:

@@ -34,7 +34,7 @@ def cluster() -> Iterator[WebCluster]:
         spec = VmSpec(name="pooled", image="tiny:1", memory_mib=64, pool="nas")
         client.create_vm(spec, power=Power.RUNNING, on_node="n3")
         client.wait_vm("pooled", [WaitCondition.RUNNING])
-        client.wait_operation(client.drain_node("n2").operation.id)
+        client.drain_node("n2")
         yield started
 
 

@@ -6,9 +6,11 @@ A failover is advised only if the planner of `blixard vm recover` accepts it in 
 from __future__ import annotations
 
 from blixard.model.errors import BlixardError, Reason
+from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.ha import faults
+from blixard.scheduler.ha.coverage import keeps_quorum
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.services.problems.facts import Facts
@@ -77,8 +79,10 @@ def for_protection(facts: Facts, vm: VmRecord) -> str:
         return f"wait for the verification: {show}"
     if vm.moving:
         return f"wait for the migration: see 'blixard operation show {vm.moving}'"
-    replica_nodes = [replica.node for replica in vm.kept_standbys]
-    if lost := [node for node in replica_nodes if unreachable_since(state, node)]:
+    needed = {replica.node for replica in vm.kept_standbys}
+    if vm.spec.ha is HaMode.RESTART and not (facts.uses_etcd or keeps_quorum(state, vm.node)):
+        needed.update(voter.name for voter in state.voters())
+    if lost := [node for node in needed if unreachable_since(state, node)]:
         return facts.privileged(f"bring back {join_names(lost)}")
     return f"protection resumes by itself once the cause is gone: {show}"
 

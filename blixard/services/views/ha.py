@@ -18,6 +18,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
+from blixard.state.replication import detached_volumes
 from blixard.state.vm import crashes
 
 _TIMINGS = HaTimings()
@@ -153,7 +154,7 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         starts=assignment.starts and not problem,
         loss_seconds=0 if problem else assignment.loss_ms // 1000,
         max_loss_seconds=vm.spec.allowed_loss_seconds,
-        message=message,
+        message="; ".join(filter(None, (message, detached_volumes.describe(state, vm)))),
         failover_seconds=expected.seconds,
         delay_reason=expected.delay_reason,
     )

@@ -160,6 +160,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("ha_vm_down", "vm/web", "wait for the failover", [lose("n1")]),
     ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),
     ("ha_vm_down", "vm/web", "vm start web", [FAILED]),
+    ("ha_vm_unprotected", "vm/web", "bring back n3", [lose("n3"), DISARMED]),
     ("ha_vm_unprotected", "vm/web", "resumes by itself", [NO_REPLICA, DISARMED]),
     ("ha_vm_unprotected", "vm/web", "wait for the verification", [verification(), DISARMED]),
     ("vm_disk_damaged", "vm/web", "accept the damage", [CORRUPT]),
@@ -189,7 +190,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [migration(OperationState.COMPLETING), lose("n2")]),
     ("operation_failed", "operation/2b", "show 2b", [migration(OperationState.FAILED)]),
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
-    ("backup_failing", "schedule/often", "show often", [put("schedules", "often", SCHEDULE)]),
+    ("backup_failing", "schedule/often", "show often",
+     [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
 ]  # fmt: skip
 
 

@@ -1,6 +1,19 @@
 # Input for `promtool test rules`. Checks each alert at a time when it fires and at a time when it does not.
 rule_files: [alerts.yml]
 tests:
+  # The leader changes from n1 to n2, with a gap of one scrape.
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_problem{job="blixard", instance="n1", kind="vm_down", subject="vm/a", severity="critical"}', values: 1x3 stale}
+      - {series: 'blixard_cluster_problem{job="blixard", instance="n2", kind="vm_down", subject="vm/a", severity="critical"}', values: _x5 1x5 stale}
+      - {series: 'blixard_cluster_problem{job="blixard", instance="n1", kind="old_disk", subject="old-disk/1", severity="info"}', values: 1x20}
+    alert_rule_test:
+      - alertname: BlixardProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: blixard, kind: vm_down, subject: vm/a, severity: critical}
+            exp_annotations: {summary: "vm/a: vm_down. blixard status shows the remedy"}
+      - {alertname: BlixardProblem, eval_time: 15m}
   - interval: 1m
     input_series:
       - {series: 'blixard_cluster_backups_overdue{job="blixard", instance="n1", schedule="nightly"}', values: 2x60}
