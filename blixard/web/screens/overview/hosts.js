@@ -2,8 +2,8 @@ import { href, navigate } from "../../app/router.js";
 import { Badge, Card, HostLink, Meter, None, State, Table, toneOf } from "../../components/index.js";
 import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { hostState } from "../hosts/status.js";
 import { useCluster } from "../../store/cluster.js";
+import { hostState } from "../hosts/status.js";
 
 /** @typedef {Schema<"Node">} Node */
 
