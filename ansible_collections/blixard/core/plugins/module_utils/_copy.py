@@ -12,7 +12,7 @@ import re
 import socket
 import stat
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._guest import (
@@ -132,7 +132,8 @@ def _parse_mode(value: object) -> int | None:
 
 
 def _assumed_result(params: dict, warnings: list[str]) -> dict:
-    return {"changed": True, "msg": f"{params['dest']} would be written", "warnings": warnings}
+    changes = diff(params["dest"], None, {"source": params["src"] or "(the option content)"})
+    return {"changed": True, "diff": changes, "msg": f"{params['dest']} would be written", "warnings": warnings}
 
 
 def _result(subject: str, before: GuestFile | None, after: GuestFile, check_mode: bool) -> dict:
