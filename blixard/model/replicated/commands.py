@@ -35,6 +35,7 @@ from blixard.model.platform import Platform
 from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -50,6 +51,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
@@ -795,6 +797,9 @@ Body = (
     | NoteSilence
     | ReportClock
     | ReportHealth
+    | BeginHandover
+    | ConfirmHandover
+    | CancelHandover
     | PutPlatform
     | GiveAddresses
     | BeginMigration
@@ -817,6 +822,7 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ReportVerification
     | ha.RenewLease
     | ha.ArmVms
     | ha.DisarmVms
