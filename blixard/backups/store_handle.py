@@ -45,6 +45,11 @@ STEP_TIMEOUT_SECONDS = 120.0
 _CLOSE_TIMEOUT_SECONDS = 2.0
 
 
+def node_prefix(node: str) -> str:
+    """Return the words that name a node at the start of an error message."""
+    return node and f"on node {node}, "
+
+
 class OpenStore:
     """An open store, for use in the job's thread. Every method blocks.
 
@@ -116,8 +121,7 @@ class OpenStore:
         try:
             yield
         except BlixardError as error:
-            if self._node:
-                error.message = f"on node {self._node}, {error.message}"
+            error.message = node_prefix(self._node) + error.message
             raise
 
     def take_lease(self, purpose: LeasePurpose) -> Lease:

@@ -15,7 +15,7 @@ from blixard.backups.health import StoreHealth, read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
 from blixard.backups.pruning import Pruner, PruneResult
-from blixard.backups.store_handle import OpenStore, StoreHandle, unresponsive_error
+from blixard.backups.store_handle import OpenStore, StoreHandle, node_prefix, unresponsive_error
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.process import IoProcess
 from blixard.model.errors import BlixardError, Code, invalid
@@ -158,7 +158,8 @@ class BackupStores:
                 self.health[name] = health
                 await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         except BlixardError as error:
-            problem = error.message
+            # A status is always shown together with its node.
+            problem = error.message.removeprefix(node_prefix(self._node))
         return VmBackupStore(
             name=name,
             path=str(self.paths[name]),

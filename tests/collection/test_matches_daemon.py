@@ -20,6 +20,7 @@ from ansible_collections.blixard.core.plugins.module_utils import (
     _nodes,
     _operation,
     _snapshot,
+    _tenants,
     _vm,
     _volume,
 )
@@ -97,7 +98,7 @@ def test_choices_are_those_of_the_api() -> None:
     ],
 )
 def test_the_methods_called_exist(key: str, kind: Kind) -> None:
-    modules = (_vm, _image, _snapshot, _volume, _migrate, _node, _nodes, _operation)
+    modules = (_vm, _image, _snapshot, _volume, _migrate, _node, _nodes, _operation, _tenants)
     source = "".join(Path(module.__file__ or "").read_text() for module in modules)
     assert f'"{key}"' in source
     assert BY_KEY[key].kind is kind
@@ -147,9 +148,7 @@ WITHOUT_A_MODULE = {
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method returns the same information": (
-        "FollowOperation GetPool ListVmImageCopies GetNetwork GetSecurityGroup"
-    ),
+    "another method returns the same information": "FollowOperation ListVmImageCopies",
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "

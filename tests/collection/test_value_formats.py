@@ -24,6 +24,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion impo
     untagged,
 )
 from blixard.cli.base import pairs, values
+from blixard.cli.base.trimming import trim_arguments
 from blixard.cli.vm import network
 from blixard.client.address import parse
 from blixard.config.keys import KEYS
@@ -31,10 +32,13 @@ from blixard.config.loader import ConfigError, load
 from blixard.config.time_zones import zone_name
 from blixard.model.errors import BlixardError
 from blixard.model.requests import CreateVmRequest
+from blixard.model.security_group import SecurityRule
 from blixard.model.syntax import times_of_day, validate
 from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.vlans import parse_vlans
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.services.validation.normalize import normalize_request as by_daemon
+from blixard.services.validation.security_groups import normalize_rules
 from tests.support.file_variants import ParserMessage, misparsed_variants
 
 Reader = Callable[[str], object]
@@ -140,6 +144,11 @@ def mac_of_api(text: str) -> str:
     return str(request.spec.nics[0].mac)
 
 
+def ports_of_api(text: str) -> tuple[str, ...]:
+    rules = normalize_rules([SecurityRule(protocol="tcp", ports=text)], "")
+    return tuple(rule.ports for rule in rules)
+
+
 def labels_of_command(text: str) -> dict[str, str]:
     return values.mapping(pairs.merge_labels({"label": None, "labels": [text]})["label"], "")
 
@@ -228,6 +237,27 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
             **dict.fromkeys(("CEST", "+02:00"), Rejected("Europe/Berlin")),
         },
         {"API": zone_name},
+    ),
+    (
+        {"TCP": "tcp", "any": "any", "all": "any"},
+        {"API": lambda text: normalize_rules([SecurityRule(protocol=text)], "")[0].protocol},
+    ),
+    (
+        {
+            "80,443": ("80", "443"),
+            **dict.fromkeys(("8000-8099", "8000:8099"), ("8000-8099",)),
+            **dict.fromkeys(("0-65535", "-1"), ("",)),
+            **dict.fromkeys(("80 443", "80,"), Rejected("is not a port")),
+        },
+        {"API": ports_of_api},
+    ),
+    ({"10,20-22": {10, 20, 21, 22}, "30, 10": {10, 30}}, {"API": parse_vlans}),
+    (
+        {"web, db": ["web", "db"]},
+        {
+            "command": lambda text: trim_arguments({"security_group": [text]})["security_group"],
+            "collection": lambda text: task({"security_groups": text})[0]["security_groups"],
+        },
     ),
     (
         PAIRS,
