@@ -88,23 +88,9 @@ function ShutdownAdvice({ name, isOff }) {
   const tolerance = error ? undefined : data?.fault_tolerance;
   if (isOff) return "No VM runs here.";
   if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
-  if (!tolerance.critical_nodes.includes(name)) return html`<${ShutdownAdvice} name=${node.name} isOff=${node.silent_since_ms > 0} />`;
-  const wait = unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
-  return html`No VM runs here, but <strong>the cluster loses its quorum if you shut this host down.</strong>${wait}`;
-}
-
-/**
- * Says whether the quorum survives the shutdown of a drained host.
- * @param {{name: string, isOff: boolean}} props
- */
-function ShutdownAdvice({ name, isOff }) {
-  const { data, error } = useProblems();
-  const unreachable = useMembers().filter((member) => member.votes && member.state === "unreachable");
-  const tolerance = error ? undefined : data?.fault_tolerance;
-  if (isOff) return "No VM runs here.";
-  if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
   if (!tolerance.critical_nodes.includes(name)) return "No VM runs here, so you can shut the host down.";
-  const wait = unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
+  const wait =
+    unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
   return html`No VM runs here, but <strong>the cluster loses its quorum if you shut this host down.</strong>${wait}`;
 }
 
