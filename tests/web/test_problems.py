@@ -51,7 +51,6 @@ def test_the_advice_follows_the_loss_of_hosts(ui: Ui, cluster: WebCluster) -> No
     for problem in cluster.client.problems().problems:
         expect(page.get_by_role("link", name=f"View: {problem.summary}")).to_be_visible()
     assert_accessible(page)
-    page.screenshot(path="/tmp/problems/1.png")
 
     page.get_by_role("link", name="View: VM pooled").click()
     expect(page.get_by_text("The VM is on a shared pool")).to_be_visible()
@@ -60,7 +59,6 @@ def test_the_advice_follows_the_loss_of_hosts(ui: Ui, cluster: WebCluster) -> No
     dialog = change(page, "vm.failover")
     dialog.get_by_label("I have made sure").check()
     expect(dialog).to_contain_text("None: the disks are on a shared pool")
-    page.screenshot(path="/tmp/problems/2.png")
     confirm(dialog)
     assert cluster.client.vm("pooled").node == "n1"
 
@@ -69,4 +67,3 @@ def test_the_advice_follows_the_loss_of_hosts(ui: Ui, cluster: WebCluster) -> No
     cluster.kill("n2")
     page.reload()
     expect(page.get_by_text("Node n1 has no leader, and accepts no changes")).to_be_visible()
-    page.screenshot(path="/tmp/problems/3.png")
