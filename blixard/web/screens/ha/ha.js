@@ -87,7 +87,8 @@ function Status({ status, without }) {
   const covered = status.vms.filter((vm) => vm.state === "protected").length;
   const exposed = status.vms.length - covered;
   const empty = html`<${Empty} icon="shield" title="No VM has high availability">
-    Edit a VM, give it a replica or a shared pool, and turn on high availability.
+    Edit a VM, give it a replica, and turn on high availability. For a VM on a shared pool,
+    run <code>blixard vm update NAME --ha restart</code>.
   <//>`;
   return html`
     ${status.message && html`<${Notice} tone="warn" title="No VM can fail over automatically">${status.message}<//>`}

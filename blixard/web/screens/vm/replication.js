@@ -132,18 +132,19 @@ const COLUMNS = [
   { id: "size", label: "Size", align: "end", wide: true, cell: ({ size_bytes }) => bytes(size_bytes) },
 ];
 
-/** @param {{ha: Schema<"VmHa"> | null | undefined}} props */
-function HighAvailability({ ha }) {
+/** @param {{ha: Schema<"VmHa"> | null | undefined, shared?: boolean}} props */
+function HighAvailability({ ha, shared = false }) {
   if (!ha)
     return html`<p class="muted">Off. If the host fails, the VM stays down until the host returns or an administrator fails the VM over.</p>`;
   const items = [
     ["State", html`<${State} value=${ha.state} />`],
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
-    ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
+    ha.target && !shared && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
     ha.failover_seconds > 0 && ["Would take", `About ${duration(ha.failover_seconds)}`],
     ha.delay_reason && ["Delay", ha.delay_reason],
-    ["Allowed lag", duration(ha.max_loss_seconds)],
+    !shared && ["Allowed lag", duration(ha.max_loss_seconds)],
+    ["Without a quorum", shared ? "An armed guest is killed, and its host may be reset" : "An armed guest is frozen"],
   ];
   return html`<${Facts} items=${items} />`;
 }
@@ -161,7 +162,7 @@ export function Replication({ vm, row, allows }) {
           The VM is on the shared pool ${vm.status.pool}, so it can fail over to another host of that pool.
         <//>
       <//>
-      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} /><//>
+      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} shared /><//>
     `;
   }
   if (copies === 0) {

@@ -66,7 +66,7 @@ def many_vms(cluster: HaCluster, options: Options) -> str:
             cluster.lab("kill", VICTIM)
             seconds = max(first.seen_at for first in cluster.wait_failover(guests)) - lost_at
             wait_for(
-                lambda: all(vm.armed for vm in cluster.client.ha_status().vms), "all are armed"
+                lambda: all(_has_replica(cluster, guest) for guest in guests), "all have replicas"
             )
         loads = [node.load for node in cluster.client.nodes().nodes]
         assert all(load.memory_mib <= load.most_memory_mib for load in loads), loads
@@ -195,6 +195,11 @@ def _start_guest_with_data(cluster: HaCluster) -> Guest:
     cluster.wait_counting([guest])
     cluster.wait_protected([guest])
     return guest
+
+
+def _has_replica(cluster: HaCluster, guest: Guest) -> bool:
+    protection = cluster.client.vm(guest.name).status.protection
+    return protection is not None and protection.taken_at_ms > 0
 
 
 def _root_disk(guest: Guest) -> str:

@@ -70,7 +70,7 @@ def two_hosts_reboot(cluster: HaCluster, options: Options) -> str:
     *drained, last = NAMES
     cluster.observer = last
     plain = cluster.create_guests([drained[0], last], ha=False)
-    armed = cluster.start_guests([drained[1], last], protect=Protect(copies=2))
+    guests = cluster.start_guests([drained[1], last], protect=Protect(copies=2))
     for name in drained:
         reply = cluster.client.drain_node(name)
         assert reply.operation is not None
@@ -78,17 +78,17 @@ def two_hosts_reboot(cluster: HaCluster, options: Options) -> str:
         assert ended.state is OperationState.COMPLETED, ended.message
     warnings = reply.warnings
     assert any("loses its quorum" in warning for warning in warnings), warnings
-    wait_for(lambda: all(cluster.status(guest).armed for guest in armed), "the VMs are armed")
+    wait_for(lambda: not any(cluster.status(vm).armed for vm in guests), "the VMs are disarmed")
     for name in drained:
         cluster.hosts[name].run("systemctl", "poweroff", "--no-block")
     time.sleep(EXPIRY_SECONDS + LEASE_SECONDS // 2)
     for name in drained:
         wait_for(lambda name=name: " off " in cluster.lab.status()[name], f"{name} is off")  # type: ignore[misc]
         cluster.lab("start", name)
-    pauses = _check_thawed(cluster, armed)
-    cluster.check_undisturbed(plain)
+    cluster.wait_members()
+    cluster.check_undisturbed([*plain, *guests])
     cluster.check_no_expiry()
-    return f"the second drain warned; 2 guests frozen for {pauses}, then thawed; 2 never stopped"
+    return "the second drain warned, and disarmed the VMs; no guest stopped"
 
 
 def daemon_stops(cluster: HaCluster, options: Options) -> str:

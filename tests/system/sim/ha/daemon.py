@@ -33,6 +33,7 @@ class Step(Enum):
     PASS = "makes a pass"
     RENEW = "renews the lease"
     CONFIRM = "checks its handovers"
+    ADMIT = "asks whether the guest may start"
     REPLY = "gets the reply to its renewal"
     STOP = "stops"
     SHUT_DOWN = "stops for a shutdown"
@@ -110,7 +111,7 @@ class _Loop(LeaseLoop):
                     await work
             elif step is Step.REPLY:
                 await self._receive_reply()
-            else:
+            elif step is not Step.ADMIT:
                 await self.close(
                     is_host_shutting_down=partial(asyncio.sleep, 0, step is Step.SHUT_DOWN)
                 )
@@ -197,8 +198,8 @@ class DaemonModel:
         yield from self._renewals(world)
         if node.daemon.renewal is not None:
             yield f"n1 {Step.REPLY.value}", world._replace(node=self._take(node, Step.REPLY).node)
-        if not world.has_permit and self._take(node, Step.PASS).may_start:
-            after = self._take(node, Step.PASS).node
+        if not world.has_permit and self._take(node, Step.ADMIT).may_start:
+            after = self._take(node, Step.ADMIT).node
             yield "n1 writes the run permit", world._replace(node=after, has_permit=True)
 
     def hook_allows(self, instructions: Instructions) -> bool:

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from typing import Callable
 
 from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
@@ -37,9 +37,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     }
     if not armed and params["wait"] and not check_mode:
         try:
-            result["status"] = _wait(
-                lambda: _status(client.call(STATUS, {})), _armed_nodes, params["wait_timeout"]
-            )
+            result["status"] = _wait(lambda: _status(client.call(STATUS, {})), _armed_nodes, params["wait_timeout"])
         except ApiError as error:
             raise error.with_partial(result)
     return result
@@ -51,9 +49,7 @@ def info(client: Client, params: dict) -> dict:
     def read_plan() -> dict:
         return client.call(PLAN, {"without": params["without"] or ""})
 
-    plan = (
-        _wait(read_plan, _plan_problems, params["wait_timeout"]) if params["wait"] else read_plan()
-    )
+    plan = _wait(read_plan, _plan_problems, params["wait_timeout"]) if params["wait"] else read_plan()
     status = _status(client.call(STATUS, {}))
     lost = params["without"] or "any one host"
     success = "{0} with high availability would survive the loss of {1}".format(
@@ -74,10 +70,7 @@ def _status(reply: dict) -> dict:
 
 def _armed_nodes(status: dict) -> str:
     names = ", ".join(node["name"] for node in status["nodes"] if node["armed_vms"])
-    return (
-        names
-        and f"no VM fails over any more, but guests on {names} are still armed and can be fenced"
-    )
+    return names and f"no VM fails over any more, but guests on {names} are still armed and can be fenced"
 
 
 def _plan_problems(plan: dict) -> str:
@@ -96,9 +89,7 @@ def _plan_problems(plan: dict) -> str:
     return "; ".join(problems) or "some VMs would not survive the loss of a host"
 
 
-def _wait(
-    read: Callable[[], dict], describe_problem: Callable[[dict], str], seconds: float
-) -> dict:
+def _wait(read: Callable[[], dict], describe_problem: Callable[[dict], str], seconds: float) -> dict:
     """Poll `read` until its result has no problem, and return that result."""
     end = time.monotonic() + seconds
     while True:

@@ -72,7 +72,6 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
-
 from ansible_collections.blixard.core.plugins.module_utils._argspec import HA
 from ansible_collections.blixard.core.plugins.module_utils._ha import ensure
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
