@@ -32,7 +32,7 @@ from blixard.state import audit_descriptions, disk_moves, failover, feature_leve
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, bmcs, handover, leases
+from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -49,6 +49,7 @@ from blixard.state.vm import (
     clones,
     crashes,
     disk_damage,
+    handover,
     permits,
     snapshots,
     verification,

@@ -40,7 +40,6 @@ from blixard.model.vm_recovery import (
 from blixard.state import disk_moves as moves
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
-from blixard.state.ha.handover import with_old_disk_marked
 from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
@@ -54,6 +53,7 @@ from blixard.state.replication import detached_volumes, old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, permits
+from blixard.state.vm.handover import with_old_disk_marked
 
 RuleResult = tuple[ClusterState, str]
 

@@ -19,6 +19,11 @@ class NodeHealth(Value, frozen=True):
     data_disk: str = ""
     disk_errors: tuple[str, ...] = ()
 
+    @property
+    def can_start_vms(self) -> bool:
+        """Whether the hypervisor and the data disk work."""
+        return not (self.hypervisor or self.data_disk)
+
 
 HEALTHY = NodeHealth()
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from blixard.guard.messages import Instructions, Status
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha.arming import is_acknowledged
-from blixard.scheduler.ha.faults import is_reset_harmless
+from blixard.scheduler.faults import is_reset_harmless
 from blixard.state.cluster import ClusterState
 
 

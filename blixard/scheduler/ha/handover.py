@@ -15,15 +15,15 @@ from blixard.model.replicated.commands import NODE_HEALTH_LEVEL
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, HandoverRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import RecoverVm
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
 from blixard.scheduler.ha.failover import Assignment, after_failover, choose_target, in_start_order
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
-from blixard.state.ha.handover import busy_reason
 from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.handover import busy_reason
 
 HandoverCommand = BeginHandover | CancelHandover | RecoverVm
 

@@ -6,15 +6,16 @@ A command is advised only if its own planner accepts it. The refusals of ``vm mi
 
 from __future__ import annotations
 
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import BeginMigration
 from blixard.model.replicated.records import VmRecord
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.scheduler.ha.handover import handover_blocker
+from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
-from blixard.state.nodes.health import health_of, host_faults, unhealthy_reason
-from blixard.state.pools.disks import access_blocker, local_pools_of
+from blixard.state.nodes.health import health_of, host_faults
 
 
 def can_hand_over(state: ClusterState, vm: VmRecord) -> bool:
@@ -23,27 +24,31 @@ def can_hand_over(state: ClusterState, vm: VmRecord) -> bool:
     return bool(faults.vm_fault(state, vm)) and not (cannot_exit or handover_blocker(state, vm))
 
 
-def source_blocker(state: ClusterState, vm: VmRecord) -> str:
-    """Return the fault of the VM's own node that prevents any migration, with a remedy, or ''."""
-    if vm.moving or vm.deleting or vm.current_handover:
-        return ""
-    if reason := unreachable_reason(state, vm.node):
-        if not _can_fail_over(state, vm):
-            return reason
-        return f"{reason}: if that host is off, run 'blixard vm recover {vm.name} --host-is-off'"
-    reason = unhealthy_reason(state, vm.node) if health_of(state, vm.node).hypervisor else ""
-    if vm.settled and faults.is_guest_off(vm) and not vm.recovering:
-        # An offline migration does not touch the disks on shared pools.
-        reason = reason or (faults.pool_fault(state, vm) if _lacks_local_pool(state, vm) else "")
-    else:
-        reason = reason or faults.vm_fault(state, vm) or faults.pool_fault(state, vm)
-        if not reason and faults.has_disk_error(state, vm):
-            reason = f"a disk error has paused the guest ({vm.report.message})"
-    return reason and f"{reason}: {fault_remedy(state, vm)}"
+def plan_migration_or_advise(state: ClusterState, request: MigrationRequest) -> BeginMigration:
+    """Like `plan_migration`, but the error for a fault of the VM's own node names a remedy."""
+    vm = state.vm(request.vm)
+    if vm is None or vm.moving or vm.deleting or not (fault := faults.source_fault(state, vm)):
+        return plan_migration(state, request)
+    if not unreachable_reason(state, vm.node):
+        fault += f": {fault_remedy(state, vm)}"
+    elif _can_fail_over(state, vm):
+        fault += f": if that host is off, run 'blixard vm recover {vm.name} --host-is-off'"
+    raise BlixardError(Code.FAILED_PRECONDITION, fault, field="vm_name")
+
+
+def migration_advice(state: ClusterState, vm: VmRecord) -> str:
+    """Return what to do instead of a failover: migrate the VM, or remove what prevents that."""
+    try:
+        plan_migration_or_advise(state, MigrationRequest(vm=vm.name))
+    except BlixardError as error:
+        return f"the VM cannot migrate now either, because {error.message}"
+    return "use blixard vm migrate instead"
 
 
 def fault_remedy(state: ClusterState, vm: VmRecord) -> str:
     """Return what an operator can do for a VM that is down or stuck on a reachable node."""
+    if vm.current_handover is not None:
+        return "wait until the failover is complete"
     repair = _repair(state, vm)
     if can_hand_over(state, vm) and _can_fail_over(state, vm):
         return f"{repair}, or run 'blixard vm recover {vm.name}' to restart the VM on another node"
@@ -51,7 +56,7 @@ def fault_remedy(state: ClusterState, vm: VmRecord) -> str:
         if not _can_fail_over(state, vm):
             return repair
         return f"{repair}, or power off that host so that the VM can fail over"
-    if vm.recovering or health_of(state, vm.node).hypervisor or _lacks_local_pool(state, vm):
+    if vm.recovering or health_of(state, vm.node).hypervisor or faults.lacks_local_pool(state, vm):
         return repair
     if faults.pool_fault(state, vm) and _can_fail_over(state, vm):
         return f"{repair}, or run 'blixard vm stop {vm.name} --force' and migrate the stopped VM"
@@ -67,10 +72,6 @@ def _repair(state: ClusterState, vm: VmRecord) -> str:
     if faults.has_disk_error(state, vm):
         return f"free space, or repair the disk and run 'blixard vm resume {vm.name}'"
     return f"remove the cause and run 'blixard vm start {vm.name}'"
-
-
-def _lacks_local_pool(state: ClusterState, vm: VmRecord) -> bool:
-    return bool(access_blocker(state, local_pools_of(state, vm), vm.node))
 
 
 def _can_fail_over(state: ClusterState, vm: VmRecord) -> bool:

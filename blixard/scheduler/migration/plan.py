@@ -13,7 +13,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.vm import Power
-from blixard.scheduler.ha.remedies import source_blocker
+from blixard.scheduler.faults import source_fault
 from blixard.scheduler.migration.emulated import lost_writes_warning
 from blixard.scheduler.migration.networks import (
     NetworkVerdict,
@@ -74,8 +74,6 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     # that the later checks need.
     if reason := level_blocker(state, c.MOVING_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
-    if reason := source_blocker(state, vm):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="vm_name")
     way = _migration_mode(vm, request)
     migrating_vms = pending_batch_vms(state, request.parent_operation)
     target, overridden = _resolve_target(state, vm, request, way, migrating_vms)
@@ -96,15 +94,6 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
         expect_revision=vm.revision,
         forced=True if overridden and state.level >= c.PLACEMENT_LEVEL else UNSET,
     )
-
-
-def migration_advice(state: ClusterState, vm: VmRecord) -> str:
-    """Return what to do instead of a failover: migrate the VM, or remove what prevents that."""
-    try:
-        plan_migration(state, MigrationRequest(vm=vm.name))
-    except BlixardError as error:
-        return f"the VM cannot migrate now either, because {error.message}"
-    return "use blixard vm migrate instead"
 
 
 def _side_effect_notes(
@@ -258,7 +247,7 @@ def migration_objections(
     if reason := migration_blocker(state, vm, target):
         yield Objection(reason, "vm_name" if target != vm.node else field)
         return
-    if reason := source_blocker(state, vm):
+    if reason := source_fault(state, vm):
         yield Objection(reason, "vm_name")
     if reason := tcp_paths.path_blocker(state, vm.node, target, "migration"):
         reason = f"{reason}, or restore a backup of the VM on node {target}"

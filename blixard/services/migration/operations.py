@@ -15,6 +15,7 @@ from blixard.model.operation import Operation, OperationRecord, Progress
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha import migration_gap
+from blixard.scheduler.ha.remedies import plan_migration_or_advise
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.security.policy import Resource
@@ -53,7 +54,7 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
     )
     measurement = None
     if request.dry_run or ctx.stored_outcome() is None:
-        planned = plan_migration(ctx.node_ctx.state, migration_request)
+        planned = plan_migration_or_advise(ctx.node_ctx.state, migration_request)
         ctx.dry_run(planned)
         measurement = await measure_for_migration(ctx.node_ctx, planned.operation)
         planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, measurement)

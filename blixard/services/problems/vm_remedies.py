@@ -9,7 +9,7 @@ from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.scheduler.ha.coverage import keeps_quorum
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover

@@ -14,7 +14,7 @@ from blixard.model.ha import HaMode, HaState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.services.problems import vm_remedies as remedies
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
 from blixard.services.problems.text import join_names, join_reasons

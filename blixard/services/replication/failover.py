@@ -20,9 +20,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
-from blixard.scheduler.ha.faults import vm_fault
-from blixard.scheduler.ha.remedies import can_hand_over
-from blixard.scheduler.migration.plan import migration_advice
+from blixard.scheduler.faults import vm_fault
+from blixard.scheduler.ha.remedies import can_hand_over, migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
 from blixard.services.backup.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.base.context import CallContext, Decision

@@ -17,6 +17,7 @@ from blixard.scheduler.ha.handover import begin_command
 from blixard.scheduler.replication.failover import FailoverPlan, plan_failover
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
+from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.state.cluster import ClusterState
 
 CONFIRM_SECONDS = 40.0
@@ -27,6 +28,7 @@ async def hand_over(ctx: CallContext, vm: VmRecord, request: r.RecoverVmRequest)
     """Have the VM's node end the guest, and fail the VM over. A dry run only plans."""
     node_ctx = ctx.node_ctx
     begin = begin_command(node_ctx.state, vm, is_automatic=False)
+    backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
     def plan(state: ClusterState, current: VmRecord) -> FailoverPlan:
         body, summary = plan_failover(
@@ -39,6 +41,8 @@ async def hand_over(ctx: CallContext, vm: VmRecord, request: r.RecoverVmRequest)
             is_handed_over=True,
         )
         notes = (begin.reason, *summary.notes)
+        if backup and backup.created_at_ms > summary.copy_at_ms and not summary.off_since:
+            notes = (*notes, newer_backup_note(current, backup))
         return FailoverPlan(body, replace(summary, at_ms=node_ctx.now_ms(), notes=notes))
 
     def decide(state: ClusterState) -> Decision:

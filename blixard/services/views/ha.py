@@ -5,7 +5,7 @@ from __future__ import annotations
 from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment, assign, assign_vm

@@ -2,7 +2,7 @@
 
 In a manual failover, an operator confirms that the VM's host is off. An automatic failover relies
 on the expiry of the node's lease instead, which means that the node is fenced, or on a handover
-(`blixard.state.ha.handover`).
+(`blixard.state.vm.handover`).
 """
 
 from __future__ import annotations

@@ -11,12 +11,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from blixard.model.ha import HaMode
+from blixard.model.replicated.health import HEALTHY
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
 from blixard.state.liveness import unreachable_since
-from blixard.state.nodes.health import host_faults
 from blixard.state.pools.disks import problem_on
 
 FreeCapacity = Mapping[str, Taken]
@@ -57,7 +57,8 @@ def uncovered_node(
     targets = [
         node
         for node in state.nodes
-        if not (node in state.cordons or unreachable_since(state, node) or host_faults(state, node))
+        if not (node in state.cordons or unreachable_since(state, node))
+        and state.health.get(node, HEALTHY).can_start_vms
     ]
     for source in sorted(by_source.keys() - set(state.cordons)):
         vms = [vm for vm in by_source[source] if vm.uuid != except_vm]

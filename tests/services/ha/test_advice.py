@@ -17,8 +17,10 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import Power, VmState
 from blixard.scheduler.ha.handover import begin_command
-from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.scheduler.ha.remedies import plan_migration_or_advise
+from blixard.scheduler.migration.plan import MigrationRequest
 from blixard.services.replication import failover as service
+from blixard.services.replication import handover
 from blixard.state import failover
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -107,7 +109,7 @@ def check_rule(state: ClusterState, body: c.Body) -> None:
 
 def migrate_refusal(state: ClusterState) -> str:
     try:
-        check_rule(state, plan_migration(state, MigrationRequest(vm="web")))
+        check_rule(state, plan_migration_or_advise(state, MigrationRequest(vm="web")))
     except BlixardError as error:
         return error.message
     return ""
@@ -144,6 +146,7 @@ async def test_advised_command_is_accepted(storage: str, monkeypatch: pytest.Mon
 
     for name in ("newest_backup", "wait_until_unreachable"):
         monkeypatch.setattr(service, name, nothing)
+    monkeypatch.setattr(handover, "newest_backup", nothing)
     advised: Counter[str] = Counter()
     for case, state in all_states(storage):
         refusals = {

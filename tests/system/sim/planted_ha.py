@@ -23,8 +23,9 @@ from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.scheduler.ha import expiry
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.placement import filters
-from blixard.state.ha import arming, failover, handover, leases
+from blixard.state.ha import arming, failover, leases
 from blixard.state.placement import capacity
+from blixard.state.vm import handover
 from tests.system.sim.ha.daemon import DaemonModel
 from tests.system.sim.ha.search import HaSearch
 from tests.system.sim.ha.world import Event, Storage

@@ -10,8 +10,9 @@ from blixard.model.vm import Power, VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import has_shut_itself_down
 from blixard.state.indexes import node_load
+from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.health import health_of, unhealthy_reason
-from blixard.state.pools.disks import disks_of, unavailable_message
+from blixard.state.pools.disks import access_blocker, disks_of, local_pools_of, unavailable_message
 
 _OFF = frozenset({VmState.CREATING, VmState.STOPPED, VmState.FAILED})
 _HANGS = "does not respond"
@@ -37,10 +38,29 @@ def vm_fault(state: ClusterState, vm: VmRecord) -> str:
     if reason := pool_fault(state, vm):
         return reason
     if has_disk_error(state, vm) and not vm.location.is_shared:
-        return f"a disk error on node {vm.node} has paused the guest ({vm.report.message})"
+        return _disk_error_message(vm)
     if vm.current_attempt is not None and vm.state is VmState.FAILED:
         return f"the guest failed to start on node {vm.node} ({vm.report.message})"
     return unhealthy_reason(state, vm.node) if is_guest_off(vm) else ""
+
+
+def source_fault(state: ClusterState, vm: VmRecord) -> str:
+    """Return the fault of the VM's own node that prevents any migration, or ''."""
+    if reason := unreachable_reason(state, vm.node):
+        return reason
+    if health_of(state, vm.node).hypervisor:
+        return unhealthy_reason(state, vm.node)
+    if vm.settled and is_guest_off(vm) and not vm.recovering:
+        # An offline migration does not touch the disks on shared pools.
+        return pool_fault(state, vm) if lacks_local_pool(state, vm) else ""
+    if has_disk_error(state, vm):
+        return _disk_error_message(vm)
+    return pool_fault(state, vm) or vm_fault(state, vm)
+
+
+def lacks_local_pool(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM's node cannot read a disk that a migration would have to copy."""
+    return bool(access_blocker(state, local_pools_of(state, vm), vm.node))
 
 
 def has_disk_error(state: ClusterState, vm: VmRecord) -> bool:
@@ -75,6 +95,10 @@ def stopped_at_ms(vm: VmRecord) -> int:
     if attempt is not None and (vm.recovering or vm.state is VmState.FAILED):
         return attempt.failed_at_ms
     return vm.since_ms if vm.state in {VmState.PAUSED, VmState.FAILED} else 0
+
+
+def _disk_error_message(vm: VmRecord) -> str:
+    return f"a disk error on node {vm.node} has paused the guest ({vm.report.message})"
 
 
 def _pool_problems(state: ClusterState, vm: VmRecord) -> dict[str, str]:
