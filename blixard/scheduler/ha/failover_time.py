@@ -15,8 +15,8 @@ START_SECONDS = 2
 """The time to promote a small replica, define the domain and start QEMU."""
 READ_BYTES_PER_SECOND = 200 << 20
 """The assumed rate at which a node verifies or copies a replica."""
-_DATA_BYTES_PER_TABLE_BYTE = 6554
-"""The structure check reads the qcow2 tables, which have 10 bytes for each 64 KiB of data."""
+CHECKED_BYTES_PER_SECOND = 200 << 30
+"""The assumed amount of data whose qcow2 tables a node checks in a second."""
 
 
 class FailoverTime(NamedTuple):
@@ -36,11 +36,12 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     seconds = fencing_wait_ms(lease, timings_for_lease(lease.lease_ms)) // 1000 + START_SECONDS
     if vm.location.is_shared or (replica := vm.standby_on(target)) is None:
         return FailoverTime(seconds)
+    seconds += replica.size_bytes // CHECKED_BYTES_PER_SECOND
     reason = replica.full_read_reason or ""
     if state.level < BACKGROUND_VERIFICATION_LEVEL:
         reason = "a node of the cluster runs an older version"
     read_seconds = replica.size_bytes // READ_BYTES_PER_SECOND
     if not reason or not read_seconds:
-        return FailoverTime(seconds + read_seconds // _DATA_BYTES_PER_TABLE_BYTE)
+        return FailoverTime(seconds)
     delay = f"node {target} reads {format_bytes(replica.size_bytes)} first, because {reason}"
     return FailoverTime(seconds + read_seconds, delay)

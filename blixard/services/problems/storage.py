@@ -16,7 +16,7 @@ from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
 from blixard.state.replication.old_disks import disks_using_space
-from blixard.state.replication.verification import needs_other_copies
+from blixard.state.vm.verification import needs_other_copies
 
 FREE_SPACE_MIN = 0.1
 

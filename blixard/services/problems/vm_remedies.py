@@ -15,8 +15,8 @@ from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
 from blixard.state.placement.capacity import capacity_blocker
-from blixard.state.replication.verification import corrupt_disks, corruption_remedy, is_verifying
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import corrupt_disks, corruption_remedy, is_verifying
 
 
 def for_lost_host(facts: Facts, vm: VmRecord) -> str:

@@ -15,12 +15,12 @@ from tests.support.clusters.ha_model import HaCluster
 @pytest.mark.parametrize(
     ("reason", "level", "seconds", "shown"),
     [
-        ("", LEVEL, 52, ""),
-        ("scrubs are turned off", LEVEL, 52 + 2560, "scrubs are turned off"),
-        ("", LEVEL - 1, 52 + 2560, "a node of the cluster runs an older version"),
+        ("", LEVEL, 54, ""),
+        ("scrubs are turned off", LEVEL, 54 + 2560, "scrubs are turned off"),
+        ("", LEVEL - 1, 54 + 2560, "a node of the cluster runs an older version"),
     ],
 )
-def test_size_matters_only_if_the_replica_is_read_first(
+def test_size_matters_little_unless_the_replica_is_read_first(
     reason: str, level: int, seconds: int, shown: str
 ) -> None:
     cluster = HaCluster()

@@ -14,6 +14,7 @@ description:
   - Permanently deletes an old disk, which is the root disk and the volumes that a VM left on its
     former host when the VM failed over. The old disk holds the writes that the replica lacked.
   - If the node is unreachable, the node deletes the files when it returns.
+  - The deletion also waits while the VM's new disks are being verified or have corrupt data.
 options:
   id:
     description: ID of the old disk, as listed by C(blixard vm old-disk list).

@@ -16,6 +16,8 @@ description:
   - Writes made after the last replica update are not in the replica. Disks that remain on the old
     host are kept until you delete them with M(blixard.core.blixard_old_disk).
   - A VM that was stopped stays stopped.
+  - The replica's data is normally verified after the guest has started. M(blixard.core.blixard_vm_info)
+    returns the result in C(status.protection.verification).
 options:
   name:
     description: Name of the VM. Either this or O(all) is required.
