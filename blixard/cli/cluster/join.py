@@ -12,6 +12,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import host_and_port, seconds, text_file
 from blixard.cli.views.members import members_details
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests import ListProblemsReply
 
 POLL_SECONDS = 0.5
 WAIT_SECONDS = 300
@@ -76,7 +77,10 @@ async def join(
             "blixardd",
         ) from error
     members = await session.client.members()
-    session.show(members, lambda: "" if session.settings.quiet else members_details(members))
+    session.show(
+        members,
+        lambda: "" if session.settings.quiet else members_details(members, ListProblemsReply()),
+    )
 
 
 @command("cluster leave", prompt="Make this host a new single-node cluster")
