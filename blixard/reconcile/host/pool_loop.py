@@ -135,6 +135,7 @@ class PoolLoop:
             return False
         token, root, seen = _token(pool, node), root_of(pool, node), tuple[str, ...]()
         try:
+            await ports.pools.notice_remount(pool)
             if not token:
                 await self._attach(pool, new_token)
                 token = new_token

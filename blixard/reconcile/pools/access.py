@@ -2,7 +2,7 @@
 
 A call on a hung mount cannot be interrupted. The control loops share their threads and their
 connections to libvirt, so such calls would soon stall all VMs. Each step on a pool therefore begins
-with a probe in a thread of its own, and a pool never has more than one probe outstanding.
+with a probe in a thread of its own, and a mount never has more than one probe outstanding.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from blixard.aiokit.abandonable import run_abandonable
 from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import Layout
-from blixard.hypervisor.host.mounts import read_mount
+from blixard.hypervisor.host.mounts import mount_ids, read_mount
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolMount, PoolRecord
 from blixard.reconcile.pools.paths import DiskPaths, root_of
@@ -56,6 +56,7 @@ class PoolAccess:
             partial(asyncio.Semaphore, POOL_CONCURRENCY)
         )
         self._mounts: dict[str, PoolMount] = {}
+        self._mount_ids: dict[str, tuple[str, ...]] = {}
         self.moving: set[str] = set()  # The UUIDs of the disks that this node is copying.
 
     @property
@@ -90,14 +91,21 @@ class PoolAccess:
             raise BlixardError(Code.UNAVAILABLE, problem) from error
         return result
 
+    async def notice_remount(self, pool: PoolRecord) -> None:
+        """Let a new probe start if the pool was mounted again. The old probe may hang forever."""
+        find = partial(mount_ids, Path(pool.spec.path))
+        self._mount_ids[pool.id] = await self.call(pool, "mount IDs", find)
+
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
         measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
-        return await self.call(pool, f"probe {token}", partial(measure, shared=pool.spec.shared))
+        key = f"probe {token} {self._mount_ids.get(pool.id)}"
+        return await self.call(pool, key, partial(measure, shared=pool.spec.shared))
 
     async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
         """Return the mount that holds a directory of the pool. Raises like `call`."""
-        mount = await self.call(pool, f"mount {path}", partial(read_mount, path))
+        key = f"mount {path} {self._mount_ids.get(pool.id)}"
+        mount = await self.call(pool, key, partial(read_mount, path))
         self._mounts[pool.id] = mount
         return mount
 

@@ -206,3 +206,21 @@ async def test_a_failed_move_waits_until_it_is_requested_again(
     assert not any(place.error for place in locations())
     await request("fast")
     await wait_in_pool(node, "fast")
+
+
+@needs_fuse
+async def test_a_pool_is_available_again_when_its_hung_mount_is_replaced(
+    node: InProcessNode, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def problem() -> str:
+        return node.state.pools["fast"].reports["n1"].problem
+
+    with fuse_mount(tmp_path_factory.mktemp("fuse")) as mount:
+        await put(node, path=str(mount.path), shared=True)
+        await asyncio.to_thread(mount.hang)
+        with monkeypatch.context() as patch:
+            patch.setattr("blixard.reconcile.pools.access.PROBE_SECONDS", 0.2)
+            await node.until(lambda: "does not respond" in problem())
+        await asyncio.to_thread(mount.detach)
+        mount.backing.replace(mount.path)
+        await node.until(lambda: not problem())
