@@ -142,7 +142,7 @@ class PoolLoop:
             size_mib, free_mib = await ports.pools.probe(pool, token)
             if node in pool.verified and (tokens := _unverified_tokens(pool)):
                 find = partial(pool_files.find_tokens, root, tokens)
-                seen = await ports.pools.call(pool, "tokens", find)
+                seen = await ports.pools.examine(pool, "tokens", find)
             report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib)
             mount = await ports.pools.read_mount(pool, root)
             if ports.state().level >= POOL_FENCING_LEVEL:
@@ -175,7 +175,9 @@ class PoolLoop:
             await access.read_mount(pool, Path(pool.spec.path))
         is_first = not (pool.spec.shared and pool.verified)
         attach = partial(pool_files.attach, pool.spec, root_of(pool, node), node, token)
-        await access.call(pool, "attach", partial(attach, may_create=is_first, images=self._images))
+        await access.examine(
+            pool, "attach", partial(attach, may_create=is_first, images=self._images)
+        )
 
 
 def _token(pool: PoolRecord, node: str) -> str:

@@ -91,21 +91,23 @@ class PoolAccess:
             raise BlixardError(Code.UNAVAILABLE, problem) from error
         return result
 
+    async def examine(self, pool: PoolRecord, key: str, work: Callable[[], T]) -> T:
+        """Like `call`, but do not await a call on an earlier mount, which may hang forever."""
+        return await self.call(pool, f"{key} {self._mount_ids.get(pool.id)}", work)
+
     async def notice_remount(self, pool: PoolRecord) -> None:
-        """Let a new probe start if the pool was mounted again. The old probe may hang forever."""
+        """Check whether the pool was mounted again, for `examine`."""
         find = partial(mount_ids, Path(pool.spec.path))
         self._mount_ids[pool.id] = await self.call(pool, "mount IDs", find)
 
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
         measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
-        key = f"probe {token} {self._mount_ids.get(pool.id)}"
-        return await self.call(pool, key, partial(measure, shared=pool.spec.shared))
+        return await self.examine(pool, f"probe {token}", partial(measure, shared=pool.spec.shared))
 
     async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
         """Return the mount that holds a directory of the pool. Raises like `call`."""
-        key = f"mount {path} {self._mount_ids.get(pool.id)}"
-        mount = await self.call(pool, key, partial(read_mount, path))
+        mount = await self.examine(pool, f"mount {path}", partial(read_mount, path))
         self._mounts[pool.id] = mount
         return mount
 

@@ -196,5 +196,5 @@ class LockTester:
         def look() -> LockAnswer:
             return replace(unseen, is_visible=locks.is_locked([path], unseen.challenge))
 
-        self._answers[holder] = await self._access.call(self._pool(), f"lock of {holder}", look)
+        self._answers[holder] = await self._access.examine(self._pool(), f"lock of {holder}", look)
         self._on_change()

@@ -47,7 +47,7 @@ async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
         look = partial(_is_written, [ports.pools.paths.disk(disk) for disk in in_pool])
         # The pool has just passed its probe, so a call that hangs is waiting for the other host.
         with suppress(BlixardError):
-            if not await ports.pools.call(pool, f"locks {vm.uuid}", look):
+            if not await ports.pools.examine(pool, f"locks {vm.uuid}", look):
                 continue
         raise _wait_error(lock_wait_message(ports.pools.last_mount(pool)))
 

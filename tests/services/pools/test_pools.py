@@ -22,6 +22,7 @@ from tests.services.network.test_networks import refused
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.storage.fuse_mount import fuse_mount, needs_fuse
 from tests.support.vm import backups
+from tests.support.waiting import until
 
 SET = "PoolService/SetPool"
 VOLUME = (DiskSpec(volume="data", size_mib=4),)
@@ -209,18 +210,24 @@ async def test_a_failed_move_waits_until_it_is_requested_again(
 
 
 @needs_fuse
+@pytest.mark.parametrize("shared", [False, True])
 async def test_a_pool_is_available_again_when_its_hung_mount_is_replaced(
-    node: InProcessNode, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+    node: InProcessNode,
+    shared: bool,
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """The FUSE server lacks chown, so the node hangs while it attaches to the shared pool."""
+
     def problem() -> str:
         return node.state.pools["fast"].reports["n1"].problem
 
     with fuse_mount(tmp_path_factory.mktemp("fuse")) as mount:
-        await put(node, path=str(mount.path), shared=True)
+        await put(node, path=str(mount.path), shared=shared)
         await asyncio.to_thread(mount.hang)
         with monkeypatch.context() as patch:
             patch.setattr("blixard.reconcile.pools.access.PROBE_SECONDS", 0.2)
-            await node.until(lambda: "does not respond" in problem())
+            await until(problem, "the hang is reported", holds=lambda text: "not respond" in text)
         await asyncio.to_thread(mount.detach)
         mount.backing.replace(mount.path)
-        await node.until(lambda: not problem())
+        await until(problem, "the pool is available", holds=lambda text: not text)
