@@ -196,6 +196,7 @@ async def test_token_create_reports_the_expiry(run: Run) -> None:
 
 async def test_status_output(run: Run, cluster: ApiNode) -> None:
     cluster.edit("GetClusterStatus", lambda reply: structs.replace(reply, ca_sha256="ab" * 32))
+    cluster.answer("ListProblems", r.ListProblemsReply())  # this machine's disk may be nearly full
     result = await run("status")
     assert result.code == 0
     assert result.out == (
@@ -207,6 +208,7 @@ async def test_status_output(run: Run, cluster: ApiNode) -> None:
         " images      1\n"
         " hypervisor  fake, fake (tcg)\n"
         f" ca sha256   {'ab' * 32}\n"
+        " problems    none\n"
     )
     assert json.loads((await run("status", "-o", "json")).out)["cluster"]["leader"] == "n1"
 

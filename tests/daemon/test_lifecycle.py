@@ -181,7 +181,8 @@ def test_unready_daemon_reports_why_and_stops_on_a_signal(daemons: Daemons) -> N
     command = [sys.executable, "-m", "blixard.cli", "--endpoint", daemon.endpoint, "status"]
     shown = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (shown.returncode, shown.stderr) == (1, "")
-    assert shown.stdout.startswith(" ready  no: ") and "/nonexistent/sock" in shown.stdout
+    assert shown.stdout.startswith(" ready     no: ") and "/nonexistent/sock" in shown.stdout
+    assert "is not ready" in shown.stdout
     with Client(daemon.endpoint, retry=NEVER) as client, pytest.raises(BlixardError) as refusal:
         client.list_vms()
     assert refusal.value.code is Code.UNAVAILABLE

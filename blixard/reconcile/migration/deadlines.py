@@ -19,6 +19,7 @@ from blixard.model.replicated.commands import ExpireOperation
 from blixard.model.syntax.durations import roughly
 from blixard.reconcile.migration.plan import cancel_reason
 from blixard.state.cluster import ClusterState
+from blixard.state.failover import failover_sources
 from blixard.state.liveness import unreachable_reason
 
 _S = OperationState
@@ -197,7 +198,7 @@ def _lost_host_remedy(state: ClusterState, migration: OperationRecord, node: str
     if target_has_guest and node == migration.source:
         return f"blixard operation resolve {migration.id} --host-is-off"
     vm = state.vms.get(migration.vm)
-    if vm is not None and vm.has_copy:
+    if vm is not None and failover_sources(state, vm):
         return f"blixard vm recover {name} --host-is-off"
     return f"blixard cluster remove {node} --data-lost (abandons the VMs of {node})"
 

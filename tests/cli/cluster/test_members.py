@@ -12,6 +12,8 @@ from blixard.model.cluster import MemberClock, MemberState
 from blixard.model.replicated.members import MemberRole
 from blixard.security import enrolment
 from blixard.services.base.call import Call
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.nodes import clock_skew
 from blixard.state.nodes.state_backup import unpack
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
@@ -38,22 +40,26 @@ async def test_cluster_status_output(run: Run, cluster: ApiNode) -> None:
     assert "demo1, demo2, demo3 (unreachable)\n" in status
 
 
+def answer_with_clocks(cluster: ApiNode, reply: r.ListMembersReply) -> None:
+    facts = Facts(state=cluster.node.state, node="demo1", now_ms=0, members=reply.members)
+    cluster.answer("ListMembers", reply)
+    cluster.answer("ListProblems", r.ListProblemsReply(problems=tuple(clock_skew(facts))))
+
+
 async def test_a_wrong_clock_is_shown_with_its_remedy(run: Run, cluster: ApiNode) -> None:
     wrong = member("demo2", clock=MemberClock(ahead_ms=-21_600_000, wrong=True))
-    cluster.answer("ListMembers", members(wrong, member("demo3", clock=MemberClock(ahead_ms=40))))
+    answer_with_clocks(cluster, members(wrong, member("demo3", clock=MemberClock(ahead_ms=40))))
     out = (await run("cluster", "status")).out
     assert " -6 h " in out
     assert " +0.0 s " in out
-    assert (
-        "the clock of demo2 is 6 h behind the clocks of most voters  -> on demo2: timedatectl"
-        in out
-    )
+    assert "the clock of demo2 is 6 h behind the clocks of most voters" in out
+    assert "-> on demo2, run 'timedatectl" in out
     assert "demo2 (clock -6 h)" in (await run("status")).out
 
 
 async def test_clock_skew_without_a_quorum_blames_neither_node(run: Run, cluster: ApiNode) -> None:
     ahead = member("demo3", clock=MemberClock(ahead_ms=3_600_000))
-    cluster.answer("ListMembers", members(member("demo2", clock=MemberClock()), ahead))
+    answer_with_clocks(cluster, members(member("demo2", clock=MemberClock()), ahead))
     out = (await run("cluster", "status")).out
     assert "the clock of demo3 is 60 min ahead of the clock of demo2, and no majority" in out
 

@@ -12,9 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.cli.views.records import cluster_details
 from blixard.model import requests as r
-from blixard.model.cluster import Node
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import (
     Operation,
@@ -26,8 +24,7 @@ from blixard.model.operation import (
     StepState,
     Unmovable,
 )
-from blixard.model.placement import NodeState
-from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, Returning
+from blixard.model.requests import Returning
 from blixard.model.vm import DesiredState
 from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
@@ -271,16 +268,3 @@ async def test_balance_requires_apply_or_dry_run(run: Run, cluster: ApiNode) -> 
     cluster.restore("BalanceCluster")
     result = await run("cluster", "balance", "--apply")
     assert result.out == "the cluster is balanced: no migration would improve it enough\n"
-
-
-def test_status_lists_cordoned_and_drained_nodes() -> None:
-    nodes = (
-        Node(name="demo1"),
-        Node(name="demo2", state=NodeState.DRAINED, reason="new kernel"),
-        Node(name="demo3", state=NodeState.CORDONED),
-    )
-    shown = cluster_details(
-        GetClusterStatusReply(cluster_id="c0ffee", nodes=nodes), HealthCheckReply(healthy=True), ()
-    )
-    (line,) = [line for line in shown.splitlines() if "not accepting VMs" in line]
-    assert line.endswith("  demo2 (drained: new kernel), demo3 (cordoned)")

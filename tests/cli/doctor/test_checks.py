@@ -28,11 +28,11 @@ from blixard.cli.doctor.facts import (
     System,
 )
 from blixard.model.cluster import Member, MemberClock
+from blixard.model.problem import Problem
 from blixard.model.requests import TransportStatusReply
 from blixard.model.transport import PathKind, PeerPath, RelayConnection
 from blixard.model.vm_backup import VmBackupStore
 
-SIX_HOURS_AHEAD = Member(name="b", clock=MemberClock(ahead_ms=21_600_000, wrong=True))
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 DEVICE = PathFacts(path="/dev/kvm", mode=0o660, owner="root", group="kvm", usable=True)
 SOCKET = PathFacts(path="/run/b/api.sock", mode=0o660, owner="root", group="blixard", usable=True)
@@ -86,6 +86,11 @@ GOOD = Facts(
         dnsmasq="/usr/sbin/dnsmasq", nat_subnet="192.168.147.0/24", bridges={"lan": "br0"}
     ),
 )
+
+
+def listed(*kinds: str) -> Facts:
+    problems = (Problem(kind=kind, summary="what", detail="why", remedy="how") for kind in kinds)
+    return changed("daemon", problems=tuple(problems))
 
 
 def changed(group: str, **fields: object) -> Facts:
@@ -260,13 +265,9 @@ def test_healthy_host_has_no_findings() -> None:
         ),
         (changed("certificate", problem="denied"), "certificate", "WARN", "denied", "root"),
         (changed("system", clock_synchronized=False), "clock", "WARN", "clock", "timesyncd"),
-        (
-            changed("daemon", members=(Member(name="a", clock=MemberClock()), SIX_HOURS_AHEAD)),
-            "clocks",
-            "WARN",
-            "the clock of b is 6 h ahead of the clocks of most voters",
-            "on b: timedatectl set-ntp true",
-        ),
+        (listed("clock_skew"), "clocks", "WARN", "what: why", "how"),
+        (listed("no_quorum"), "quorum", "FAIL", "what: why", "how"),
+        (listed("vm_down", "later_kind"), "cluster", "WARN", "what (and 1 more)", "blixard status"),
         (changed("system", hook=False), "hook", "WARN", "virsh can start", "reload"),
         (changed("system", node_unit=""), "autostart", "WARN", "systemd is not running", "boot"),
         (changed("system", node_unit="disabled"), "autostart", "WARN", "disabled", "enable"),

@@ -10,7 +10,7 @@ import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils._cluster import RULES
 from ansible_collections.blixard.core.plugins.module_utils._operation import GET
-from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
+from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, error, reply
 from ansible_collections.blixard.core.tests.unit.values import operation, plan
 from tests.collection.modules.conftest import SMALL, Task, result_of
 from tests.support.clusters.daemons import Cluster
@@ -24,6 +24,22 @@ def test_only_the_given_rules_change(task: Task) -> None:
     assert result["changed"] and result["msg"].startswith("images.replicas: ")
     assert task("cluster")["placement"] == {**before, "enforce": False, "free_disk": 1.5}
     assert task("cluster", placement=before)["changed"]
+
+
+def test_info_returns_the_problems(task: Task, tmp_path: Path) -> None:
+    task("pool", name="broken", path=str(tmp_path / "missing"))
+    result = task("cluster_info")
+    task("pool", name="broken", state="absent")
+    (problem,) = [found for found in result["problems"] if found["subject"] == "pool/broken"]
+    assert (problem["kind"], problem["severity"]) == ("pool_unavailable", "warning")
+    assert result["fault_tolerance"]["spare_hosts"] == 0
+
+
+def test_info_fails_with_the_problems_without_quorum(api: ApiServer) -> None:
+    problems = [{"kind": "no_quorum"}]
+    api.script("ClusterService/GetClusterStatus", error("deadline_exceeded", "no leader"))
+    api.script("ProblemService/ListProblems", reply({"problems": problems}))
+    assert result_of("cluster_info", fails=True, endpoint=api.endpoint)["problems"] == problems
 
 
 @pytest.mark.parametrize("state", ["failed", "cancelled"])

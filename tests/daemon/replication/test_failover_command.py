@@ -121,7 +121,7 @@ async def test_damaged_disk_is_reported_and_allows_failover(root: Path) -> None:
             await client.wait_vm("web1", [WaitCondition.RUNNING])
         assert "failed (disk damaged)" in (await run_cli("vm", "list")).stdout
         found = (await run_cli("doctor", "--no-probe")).stdout
-        assert "damaged header  -> blixard vm recover web1" in found
+        assert "damaged header  -> fail over to the replica with 'blixard vm recover web1'" in found
 
         result = await run_cli("vm", "recover", "web1")
         assert result.stdout.startswith("web1 is running on node2"), result.stderr

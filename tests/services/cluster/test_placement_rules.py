@@ -13,6 +13,8 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeLoad, PlacementRules, Strategy
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, Power, VmSpec, WaitCondition
+from blixard.services.cluster.placement_rules import _overcommit_warnings
+from tests.services.problems.world import World
 from tests.support.clusters.in_process_node import InProcessNode
 
 
@@ -44,6 +46,15 @@ async def test_setting_a_limit_turns_enforcement_on(node: InProcessNode) -> None
     with pytest.raises(BlixardError) as caught:
         await set_rules(node, cpus_per_mille=0)
     assert caught.value.field == "rules.cpus_per_mille"
+
+
+def test_a_reservation_on_the_home_node_is_not_reported_as_use() -> None:
+    world = World()
+    world.change_vm(home="n3")
+    rules = PlacementRules(memory_per_mille=1)
+    used, reserved = _overcommit_warnings(replace(world.state, placement_rules=rules), rules)
+    assert used.startswith("guests use 224 MiB of memory on node n1")
+    assert reserved.startswith("VMs that are due to return reserve 224 MiB of memory on node n3")
 
 
 async def test_operator_cannot_set_placement_rules(node: InProcessNode) -> None:

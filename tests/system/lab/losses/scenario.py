@@ -95,7 +95,7 @@ class Scenario:
         assert not old_host.find("qemu-system", "guest=web1,"), "the old guest is still running"
         (old,) = self._old_disks()
         before = old_host.run("sha256sum", *old["paths"])
-        assert "old disks" in self._cli("status")
+        assert f"old-disk delete {old['id']}" in self._cli("status")
         self._cli("vm", "migrate", "web1", "--to", LOST)
         assert old_host.run("sha256sum", *old["paths"]) == before, (
             "the migration changed the old disk"
