@@ -26,14 +26,24 @@ state_of() {
 
 # root_of HOST: prints the directory through which this machine can modify the host's files.
 root_of() {
-    if [ "$(state_of "$1")" = off ]; then echo "$STATE/hosts/$1/disk"; else echo "/proc/$(init_pid_of "$(container_name_of "$1")")/root"; fi
+    if [ "$(state_of "$1")" = off ]; then
+        echo "$STATE/hosts/$1/disk"
+    elif has_own_kernels; then
+        echo "/proc/$(init_pid_of "$(container_name_of "$1")")/root$STATE/hosts/$1/root"
+    else
+        echo "/proc/$(init_pid_of "$(container_name_of "$1")")/root"
+    fi
 }
 
-# in_host HOST COMMAND...: runs COMMAND as root in the host's namespaces, without using the network.
+# in_host HOST COMMAND...: runs COMMAND as root on the host. A container is entered without using the network.
 in_host() {
     local host=$1
     shift
-    enter_container "$(init_pid_of "$(container_name_of "$host")")" "$@"
+    if has_own_kernels; then
+        ssh -F "$STATE/ssh_config" "$host" "${*@Q}"
+    else
+        enter_container "$(init_pid_of "$(container_name_of "$host")")" "$@"
+    fi
 }
 
 # release_of HOST: prints the host's Debian release. A new host gets one from RELEASES, round-robin.
@@ -49,6 +59,7 @@ assigned_release_of() {
 
 # lower_layers RELEASE: prints the lower layers of a host's disk, topmost first.
 lower_layers() {
+    if has_own_kernels; then echo "$(layer python "$1"):$(layer kernel "$1")" && return; fi
     case $BARE$WITH_LIBVIRT in
     yesno) layer bare "$1" ;;
     yesyes) layer base "$1" ;;
@@ -95,6 +106,7 @@ EOT
     # Create a separate device node. The group of this machine's /dev/kvm has a different GID in the container,
     # and a bare host does not have that group yet.
     if [ "$(accelerator "$release")" = kvm ]; then echo 'c /dev/kvm 0666 root root - 10:232' >"$disk/etc/tmpfiles.d/kvm.conf"; fi
+    if has_own_kernels; then add_kernel_files "$disk" "$release"; fi
     mv "$part" "$directory"
 }
 
@@ -124,14 +136,19 @@ install_extra_packages() {
     local release
     release=$(release_of "$1")
     make_layer debs "$release"
-    cp -aT "$(layer debs "$release")" "$(root_of "$1")/var/tmp/debs"
+    cp -aT "$(layer debs "$release")" "$(root_of "$1")/srv/debs"
     in_host "$1" env DEBIAN_FRONTEND=noninteractive sh -c \
-        'find /var/tmp/debs -name "*.deb" -exec dpkg --install --skip-same-version {} + >/dev/null && rm -r /var/tmp/debs'
+        'find /srv/debs -name "*.deb" -exec dpkg --install --skip-same-version {} + >/dev/null && rm -r /srv/debs'
 }
 
 # boot_host HOST: returns immediately. Use await_host to wait for the boot.
 boot_host() {
     local directory=$STATE/hosts/$1 machine network_wrapper
+    mkdir -p "$STATE/shared"
+    if has_own_kernels; then
+        boot_kernel "$1"
+        return
+    fi
     machine=$(container_name_of "$1")
     mapfile -t network_wrapper < <(network_wrapper_of "$1")
     cat >"$directory/disk/etc/systemd/network/10-host0.network" <<EOT
@@ -142,7 +159,6 @@ Address=$(own_address_of "$1")/24
 $(gateway_setting_of "$1")
 LinkLocalAddressing=no
 EOT
-    mkdir -p "$STATE/shared"
     # Use a new session, so that Ctrl-C interrupts this script and not the host.
     boot_container "$machine" "$directory/console.log" setsid "${network_wrapper[@]}" unshare --mount --propagation slave \
         scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$directory" "$machine" \
@@ -154,10 +170,14 @@ EOT
 await_host() {
     local machine leader
     machine=$(container_name_of "$1")
-    wait_until_booted "$machine" "$STATE/hosts/$1/console.log"
-    leader=$(init_pid_of "$machine")
-    remount_cgroups_writable "$leader"
-    set_rate "$1"
+    if has_own_kernels; then
+        await_kernel "$1"
+    else
+        wait_until_booted "$machine" "$STATE/hosts/$1/console.log"
+        leader=$(init_pid_of "$machine")
+        remount_cgroups_writable "$leader"
+        set_rate "$1"
+    fi
     if ! in_host "$1" systemctl --quiet is-enabled blixardd 2>/dev/null; then return; fi
     # `systemctl start` waits for a start that is already in progress.
     if ! in_host "$1" systemctl --quiet start blixardd; then

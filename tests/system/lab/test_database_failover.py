@@ -17,6 +17,7 @@ from blixard.model.pool import PoolSpec
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import ROOT
 from tests.system.lab.ha.cluster import TIMEOUT_SECONDS, Guest, HaCluster, ha_cluster, wait_for
+from tests.system.lab.shared_storage.cephfs import FILE_SYSTEMS, shared_file_system
 from tests.system.lab.test_vxlan import shell
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
@@ -67,8 +68,9 @@ def start_database(cluster: HaCluster, node: str, directory: Path) -> Guest:
     return Guest("db", vm.uuid, node, has_ha=True)
 
 
-def test_every_acknowledged_transaction_survives_a_power_loss(tmp_path: Path) -> None:
-    with ha_cluster("pytest-database") as cluster:
+@pytest.mark.parametrize("storage", FILE_SYSTEMS)
+def test_every_acknowledged_transaction_survives_a_power_loss(tmp_path: Path, storage: str) -> None:
+    with ha_cluster("pytest-database") as cluster, shared_file_system(cluster, storage):
         *_, victim = cluster.hosts
         guest, client = start_database(cluster, victim, tmp_path), cluster.client
         directory = cluster.env.lab.disk(victim) / "var/lib/blixard/vms" / guest.uuid

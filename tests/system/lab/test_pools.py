@@ -23,6 +23,7 @@ from tests.system.lab.ha.cluster import STORE, Guest, HaCluster, ha_cluster, wai
 from tests.system.lab.ha.cluster import TIMEOUT_SECONDS as TIMEOUT
 from tests.system.lab.moves.breakpoints import HeldMigration
 from tests.system.lab.moves.matrix import Phase
+from tests.system.lab.shared_storage.cephfs import FILE_SYSTEMS, shared_file_system
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -32,9 +33,9 @@ POOLS = (
 )
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[HaCluster]:
-    with ha_cluster("pytest-pools") as running:
+@pytest.fixture(scope="module", params=FILE_SYSTEMS)
+def lab(request: pytest.FixtureRequest) -> Iterator[HaCluster]:
+    with ha_cluster("pytest-pools") as running, shared_file_system(running, request.param):
         for spec in POOLS:
             running.client.set_pool(spec)
         wait_for(

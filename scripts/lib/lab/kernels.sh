@@ -1,0 +1,82 @@
+# shellcheck shell=bash
+# Hosts with their own kernels (`up --own-kernels`), as user-mode Linux. Containers share one kernel, and with it
+# the page cache, the file locks and the pending writes, so they cannot show how a network file system fails.
+#
+# The root file system is the same directory as a container's, mounted as hostfs. hostfs lacks direct I/O and
+# extended attributes, and creates all files as root, so /var is an ext4 image.
+
+readonly OWN_KERNEL_RELEASE=trixie
+readonly OWN_KERNEL_PACKAGES=(user-mode-linux kmod nfs-kernel-server)
+readonly OWN_KERNEL_BOOT_SECONDS=900
+
+has_own_kernels() {
+    [ -f "$STATE/own-kernels" ]
+}
+
+# choose_kernels EXISTING-HOSTS: records --own-kernels, and refuses the options that need containers.
+choose_kernels() {
+    if [ "$OWN_KERNELS" = no ] && ! has_own_kernels; then return; fi
+    if [ "$1" -gt 0 ] && ! has_own_kernels; then fail "the hosts of this lab are containers" "$SELF down"; fi
+    RELEASES=${RELEASES:-$OWN_KERNEL_RELEASE}
+    if [ "$BARE" = yes ] || [ -n "$RATE" ] || [ ${#REQUESTED_NAT[@]} -gt 0 ] || [ "$RELEASES" != $OWN_KERNEL_RELEASE ]; then
+        usage "hosts with their own kernels run $OWN_KERNEL_RELEASE, and do not support --bare, --nat or --rate"
+    fi
+    touch "$STATE/own-kernels"
+}
+
+# The layer `kernel` is a copy of base with the kernel, its modules and the NFS programs.
+key_of_kernel() {
+    basename "$(layer base "$1")"
+    echo "${OWN_KERNEL_PACKAGES[@]}"
+    declare -f fill_kernel
+}
+
+fill_kernel() {
+    # shellcheck disable=SC2034 # read by the layer debs
+    local root=$1 EXTRA_PACKAGES=("${OWN_KERNEL_PACKAGES[@]}")
+    make_layer debs "$2"
+    cp -a "$(layer base "$2")" "$root"
+    # shellcheck disable=SC2016 # expanded by the shell inside
+    (BINDS="/mnt $(layer debs "$2")" in_chroot "$root" / env DEBIAN_FRONTEND=noninteractive sh -ec '
+        apt-get -qq -y -o Dpkg::Use-Pty=0 --no-install-recommends install /mnt/*.deb
+        mkdir -p /usr/lib/modules
+        ln -s /usr/lib/uml/modules/* /usr/lib/modules/
+        depmod "$(ls /usr/lib/uml/modules)"
+        systemctl --quiet disable nfs-server.service')
+}
+
+# add_kernel_files DISK RELEASE: adds what a new host needs to boot its own kernel.
+add_kernel_files() {
+    local disk=$1 unit
+    install scripts/lib/lab/kernel_init "$disk/init"
+    mkdir -p "$disk/mnt/shared"
+    mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$(layer kernel "$2")/var" "$disk/var.ext4" 8G
+    # /dev/watchdog is a built-in driver that needs a helper program outside. softdog has the next name.
+    sed -i 's,^accelerator = .*,accelerator = "tcg",; s,^#watchdog = .*,watchdog = "/dev/watchdog0",' "$disk/etc/blixard/blixard.toml"
+    rm -f "$disk/etc/tmpfiles.d/kvm.conf"
+    # These units wait for udev, which the hosts lack, or only prolong the boot.
+    for unit in systemd-networkd{.service,.socket,-wait-online.service} getty.target timers.target \
+        {uml-utilities,nfs-blkmap,ldconfig,systemd-logind}.service; do
+        ln -sf /dev/null "$disk/etc/systemd/system/$unit"
+    done
+}
+
+# boot_kernel HOST: returns immediately, like boot_host.
+boot_kernel() {
+    local directory=$STATE/hosts/$1
+    boot_container "$(container_name_of "$1")" "$directory/console.log" setsid nsenter --net="$STATE/net" \
+        unshare --mount --propagation slave scripts/lib/lab/lay "$directory" \
+        scripts/lib/lab/run_kernel "$directory" "$(port_of "$1")" "$(address_of "$1")" "$STATE/shared"
+}
+
+# await_kernel HOST: waits until the host accepts a login.
+await_kernel() {
+    local deadline=$((SECONDS + OWN_KERNEL_BOOT_SECONDS)) console=$STATE/hosts/$1/console.log
+    until in_host "$1" true 2>/dev/null; do
+        if [ $SECONDS -gt $deadline ] || ! group_has_processes "$(container_name_of "$1")"; then
+            tail -n 15 "$console"
+            fail "$1 did not boot" "less $console"
+        fi
+        sleep 1
+    done
+}

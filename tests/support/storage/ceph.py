@@ -1,0 +1,70 @@
+"""A real Ceph cluster for a test, started by scripts/ceph."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.support.programs.daemon import ROOT
+
+_SCRIPT = ROOT / "scripts" / "ceph"
+_TIMEOUT_SECONDS = 1200  # the first start on a machine also installs the packages
+
+
+class Ceph:
+    """A cluster with one OSD. `monitor` is the monitor's address and port."""
+
+    def __init__(self, directory: Path, monitor: str) -> None:
+        self.directory = directory
+        self.monitor = monitor
+
+    def __call__(self, *arguments: str) -> str:
+        """Run the `ceph` command as the administrator, and return its output."""
+        return _run("ceph", "--conf", self.directory / "ceph.conf", *arguments)
+
+    def add_cephfs(self) -> None:
+        """Start the metadata server `mds.a`, and create the file system `cephfs`."""
+        _run(_SCRIPT, "add-cephfs", self.directory)
+
+    @contextmanager
+    def hung_osd(self) -> Iterator[None]:
+        """Suspend the OSD, so that all reads and writes of objects hang."""
+        pid = int((self.directory / "osd.0.pid").read_text())
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+
+@contextmanager
+def ceph_cluster(address: str = "127.0.0.1") -> Iterator[Ceph]:
+    """Run a cluster without pools on one of this machine's addresses."""
+    with socket.create_server((address, 0)) as probe:
+        port = probe.getsockname()[1]
+    with TemporaryDirectory() as parent:
+        ceph = Ceph(Path(parent, "ceph"), f"{address}:{port}")
+        try:
+            _run(_SCRIPT, "up", ceph.directory, ceph.monitor)
+            yield ceph
+        finally:
+            _run(_SCRIPT, "down", ceph.directory)
+
+
+def _run(*command: str | Path) -> str:
+    result = subprocess.run(
+        command,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=_TIMEOUT_SECONDS,
+    )
+    assert result.returncode == 0, f"{command}: {result.stdout}{result.stderr}"
+    return result.stdout
