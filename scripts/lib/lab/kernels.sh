@@ -47,18 +47,31 @@ fill_kernel() {
 
 # add_kernel_files DISK RELEASE: adds what a new host needs to boot its own kernel.
 add_kernel_files() {
-    local disk=$1 unit
+    local disk=$1
     install scripts/lib/lab/kernel_init "$disk/init"
     mkdir -p "$disk/mnt/shared"
     mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$(layer kernel "$2")/var" "$disk/var.ext4" 8G
     # /dev/watchdog is a built-in driver that needs a helper program outside. softdog has the next name.
     sed -i 's,^accelerator = .*,accelerator = "tcg",; s,^#watchdog = .*,watchdog = "/dev/watchdog0",' "$disk/etc/blixard/blixard.toml"
     rm -f "$disk/etc/tmpfiles.d/kvm.conf"
-    # These units wait for udev, which the hosts lack, or only prolong the boot.
-    for unit in systemd-networkd{.service,.socket,-wait-online.service} getty.target timers.target \
-        {uml-utilities,nfs-blkmap,ldconfig,systemd-logind}.service; do
-        ln -sf /dev/null "$disk/etc/systemd/system/$unit"
+    shorten_boot "$disk"
+}
+
+# shorten_boot DISK: starting a process is expensive on user-mode Linux, so disable what the hosts do not need.
+shorten_boot() {
+    local name
+    mkdir -p "$1"/{etc/systemd/system-generators,etc/ssh/sshd_config.d,usr/bin}
+    for name in systemd-networkd{.service,.socket,-wait-online.service} systemd-udevd{.service,-{control,kernel}.socket} \
+        systemd-{udev-{trigger,load-credentials},logind,binfmt,sysusers,modules-load,network-generator,remount-fs}.service \
+        systemd-{random-seed,journal-catalog-update,update-done,tmpfiles-setup-dev-early}.service \
+        {modprobe@,nfs-blkmap,ldconfig}.service {getty,timers}.target proc-sys-fs-binfmt_misc.automount; do
+        ln -s /dev/null "$1/etc/systemd/system/$name"
     done
+    for name in debug getty gpt-auto hibernate-resume import rc-local run ssh system-update sysv tpm2; do
+        ln -s /dev/null "$1/etc/systemd/system-generators/systemd-$name-generator"
+    done
+    echo 'UsePAM no' >"$1/etc/ssh/sshd_config.d/lab.conf"
+    install -m 644 /dev/null "$1/usr/bin/qemu-system-i386" # libvirt probes every emulator
 }
 
 # boot_kernel HOST: returns immediately, like boot_host.
