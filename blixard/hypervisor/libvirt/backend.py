@@ -215,6 +215,7 @@ class LibvirtBackend:
     def _bind_checkpoints(self, checkpoints: CheckpointCalls) -> None:
         self.checkpoint = checkpoints.checkpoint
         self.chains = checkpoints.chains
+        self.begin_chain = checkpoints.begin_chain
         self.delete_chain = checkpoints.delete_chain
         self.create_volume_from_image = checkpoints.create_volume_from_image
         self.write_disk = checkpoints.write_disk
@@ -245,6 +246,7 @@ class LibvirtBackend:
         self.abort_migration = outgoing.abort_migration
         self.reclaim_guest = outgoing.reclaim_guest
         self.live_migration_blocker = outgoing.live_migration_blocker
+        self.guest_qemu_version = outgoing.guest_qemu_version
         self.receive = incoming.receive
         self.has_arrived = incoming.has_arrived
         self.restore_snapshots = incoming.restore_snapshots

@@ -16,11 +16,13 @@ class SetNetworkRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeleteNetworkRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetNetworkRequest(Value, frozen=True):

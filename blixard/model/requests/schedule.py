@@ -18,6 +18,7 @@ class SetBackupScheduleRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     tenant: str = ""
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class GetBackupScheduleRequest(Value, frozen=True):
@@ -26,6 +27,7 @@ class GetBackupScheduleRequest(Value, frozen=True):
 
 class DeleteBackupScheduleRequest(Value, frozen=True):
     name: str = ""
+    tenant: str = ""
 
 
 class BackupScheduleReply(Value, frozen=True):
@@ -53,6 +55,7 @@ class PruneBackupScheduleRequest(Value, frozen=True):
     name: str = ""
     node: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class RetainedBackup(Value, frozen=True):

@@ -33,6 +33,7 @@ from blixard.reconcile.migration.target import (
     advance_migration,
     remove_stale_sockets,
 )
+from blixard.reconcile.migration.verification_wait import wait_for_verification
 from blixard.reconcile.vm.pool_files import discard_root_disk
 
 _log = structlog.get_logger(__name__)
@@ -92,10 +93,10 @@ class MigrationLoop:
         """
         return encode(self._ports.require_native_tls().answer_probe(source))
 
-    async def native_blocker(self, target: str) -> str:
-        """Return why a migration to `target` could not use native TLS now; '' if it could."""
+    async def native_blocker(self, uuid: str, target: str) -> str:
+        """Return why a VM could not migrate to `target` with native TLS now; '' if it could."""
         try:
-            await probe_native(self._ports, target)
+            await probe_native(self._ports, uuid, target)
         except BlixardError as error:
             return error.message
         return ""
@@ -286,6 +287,8 @@ class _Participant:
             ).run()
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+        if await wait_for_verification(self._ports, operation, vm):
+            return
         if not self._has_slot:
             message = f"queued behind other migrations to {operation.target}"
             if self._slots.locked() and operation.message != message:

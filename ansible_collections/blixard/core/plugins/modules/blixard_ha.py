@@ -12,7 +12,7 @@ short_description: Arm or disarm high availability in a Blixard cluster
 version_added: "0.12.0"
 description:
   - Suspends or resumes automatic failover in the whole cluster. Requires the admin role.
-  - While the cluster is disarmed, no VM fails over and no guest is frozen. The VMs keep their
+  - While the cluster is disarmed, no VM fails over and no guest is fenced. The VMs keep their
     option O(blixard.core.blixard_vm#module:ha).
 options:
   state:
