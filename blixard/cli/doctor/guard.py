@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from blixard.cli.doctor.facts import Facts, Finding, GuardFacts, Level
 from blixard.guard.files import GuardFiles, boottime
+from blixard.guard.watchdog import ALARM_ONLY
 from blixard.model.ha import HaMode
 
 if TYPE_CHECKING:
@@ -27,7 +28,11 @@ def gather(settings: Settings) -> GuardFacts | None:
     if run_dir.exists() and not os.access(run_dir, os.X_OK):
         return None
     boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    status = GuardFiles(run_dir, boot_id).read_status()
+    files = GuardFiles(run_dir, boot_id)
+    if (status := files.read_status()) is not None:
+        # The guard also lists the guests of VMs that have left, which says nothing about the lease.
+        with suppress(OSError, ValueError):
+            status = status._replace(frozen=status.frozen - files.read_instructions().lost)
     return GuardFacts(
         status=status if status is not None and status.is_current(boottime()) else None,
         device=device,
@@ -69,12 +74,20 @@ def check_guard(facts: Facts) -> Iterator[Finding]:
             check="guard",
             level=Level.WARN,
             message=f"this node has no valid lease, so its armed guests ({len(status.frozen)}) are "
-            "frozen",
+            "frozen, or killed on a shared pool",
             remedy="start blixardd and restore the quorum: see 'blixard cluster ha status'",
         )
     else:
         yield Finding(check="guard", level=Level.OK, message="blixard-guard is running")
-    if status.error and guard.has_device:
+    if status.error.endswith(ALARM_ONLY):
+        yield Finding(
+            check="watchdog",
+            level=Level.WARN,
+            message=status.error,
+            remedy="set ha.watchdog to another device of /sys/class/watchdog, or blacklist the "
+            "driver (usually mei_wdt) and reboot",
+        )
+    elif status.error and guard.has_device:
         yield Finding(
             check="watchdog",
             level=Level.WARN,

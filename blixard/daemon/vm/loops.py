@@ -23,6 +23,7 @@ from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
+from blixard.reconcile.host.full_disk_loop import FullDiskLoop
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.pool_loop import PoolLoop
@@ -41,6 +42,7 @@ from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
+from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.ports import GuestPorts
@@ -80,6 +82,10 @@ class VmLoops:
         pools = PoolAccess(
             settings.node.name, layout, lambda: node.state, node.consensus.read_index
         )
+        promotion_policy = PromotionPolicy(
+            always_verify=settings.vm.verify_before_failover,
+            scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
+        )
         ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
@@ -94,9 +100,10 @@ class VmLoops:
             volumes=VolumeFiles(backend, pools),
             pools=pools,
             permits=self._permits,
-            replicas=ReplicaStore(layout, backend, images.path),
+            replicas=ReplicaStore(layout, backend, images.path, promotion_policy),
             fencing=fencing,
         )
+        fencing.watch_work(lambda uuid: ports.vm_locks.lock(uuid).locked())
         replication_ports = ReplicationPorts(
             vms=ports,
             transport=peers.replication_transport,
@@ -116,7 +123,6 @@ class VmLoops:
                 call_peer=peers.call_peer,
                 tunnels=peers.tunnels,
                 native_tls=peers.native_tls,
-                prefers_native_tls=limits.data_path == "native",
                 on_attempt=node.metrics.migrations.count_attempt,
                 now_ms=node.clocks.now_ms,
                 permits=ports.permits,
@@ -160,6 +166,8 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
+        self.disk_errors = self._full_disks.disk_errors
         self._pools = PoolLoop(
             ports,
             # The disks of the fake backend never open their base images.
@@ -210,6 +218,7 @@ class VmLoops:
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
+        self._full_disks.start()
         self._replication_source.start()
 
     async def close(self) -> None:
@@ -226,6 +235,7 @@ class VmLoops:
                 self._migrations,
                 self._autostart,
                 self._crash_restarts,
+                self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,
             )

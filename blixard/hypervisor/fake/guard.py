@@ -10,7 +10,7 @@ import signal
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from blixard.guard.decision import ProcessState
+from blixard.guard.decision import UNIDENTIFIED, ProcessState
 from blixard.guard.files import GuardFiles
 from blixard.guard.messages import Instructions, Status
 from blixard.guard.processes import GuestProcess
@@ -31,7 +31,7 @@ class SimulatedProcesses:
         return [
             GuestProcess(uuid, 0, 0, self._state(uuid))
             for uuid in uuids
-            if uuid not in self._killed
+            if uuid not in self._killed and uuid != UNIDENTIFIED
         ]
 
     def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:

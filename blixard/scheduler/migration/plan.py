@@ -13,6 +13,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.vm import Power
+from blixard.scheduler.faults import source_fault
 from blixard.scheduler.migration.emulated import lost_writes_warning
 from blixard.scheduler.migration.networks import (
     NetworkVerdict,
@@ -33,7 +34,6 @@ from blixard.scheduler.vm.disks import check_image_available
 from blixard.scheduler.vm.update import effective_power
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
-from blixard.state.liveness import unreachable_reason
 from blixard.state.migration.operations import migration_blocker
 from blixard.state.nodes.clock_skew import clock_skew_error
 from blixard.state.placement.affinity import pending_batch_vms
@@ -247,7 +247,7 @@ def migration_objections(
     if reason := migration_blocker(state, vm, target):
         yield Objection(reason, "vm_name" if target != vm.node else field)
         return
-    if reason := unreachable_reason(state, vm.node):
+    if reason := source_fault(state, vm):
         yield Objection(reason, "vm_name")
     if reason := tcp_paths.path_blocker(state, vm.node, target, "migration"):
         reason = f"{reason}, or restore a backup of the VM on node {target}"

@@ -63,6 +63,7 @@ from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
+from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
@@ -208,7 +209,6 @@ class Host:
         self.tunnels = FakeTunnels()
         self.native_tls: tuple[Tunnels, NativeTls] | None = None
         """Native TLS, and the real tunnels that it needs in place of `tunnels`."""
-        self.prefers_native_tls = False
         self.replica_transport = InProcessReplicaTransport(self)
         self.sent: list[tuple[int, bool]] = []
         self.scrub_interval_seconds = 3600.0
@@ -239,7 +239,12 @@ class Host:
             volumes=VolumeFiles(self.backend, pools),
             pools=pools,
             permits=self.permits,
-            replicas=ReplicaStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
+            replicas=ReplicaStore(
+                self.layout,
+                self.backend,
+                lambda _: self.root.parent / "tiny",
+                PromotionPolicy(scrub_interval_seconds=self.scrub_interval_seconds),
+            ),
         )
         self.replicas = ports.replicas
         self.vm_locks = ports.vm_locks
@@ -250,7 +255,6 @@ class Host:
             call_peer=self.ask,
             tunnels=tunnels,
             native_tls=native_tls,
-            prefers_native_tls=self.prefers_native_tls,
             permits=self.permits,
             stop_timeout_seconds=self.timeout_seconds,
             cluster_concurrency=self.cluster_concurrency,

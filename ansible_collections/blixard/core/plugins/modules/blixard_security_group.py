@@ -26,7 +26,9 @@ options:
     choices: [present, absent]
     default: present
   tenant:
-    description: The tenant of a new group. By default, the caller's tenant.
+    description:
+      - The tenant of a new group. By default, the caller's tenant.
+      - In any O(state), the task fails if the group belongs to another tenant.
     type: str
   description:
     description: A description of the group.
@@ -37,12 +39,14 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6.
+        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp]
+        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
-        description: The destination port, or a range such as V(8000-8099). Requires TCP or UDP. By default, all ports.
+        description: >-
+          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
+          all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
@@ -58,12 +62,14 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6.
+        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp]
+        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
-        description: The destination port, or a range such as V(8000-8099). Requires TCP or UDP. By default, all ports.
+        description: >-
+          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
+          all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
