@@ -330,7 +330,7 @@ ROOT = Group(
             _SECURITY_GROUP,
         ),
         "Cluster": (
-            Command("status", "cluster.status", "Show an overview of the cluster's health."),
+            Command("status", "cluster.status", "Show the cluster's health and its problems."),
             Command("top", "usage.top", "Show the CPU, memory, disk and network usage."),
             _NODE,
             _CLUSTER,

@@ -18,7 +18,7 @@ from tests.support.web.cluster import WebCluster, web_cluster
 from tests.support.web.dialogs import change, confirm, press
 from tests.web.conftest import Ui
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture

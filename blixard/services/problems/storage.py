@@ -129,7 +129,7 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
     for disk in disks_using_space(facts.state):
         if disk.split_brain_at_ms is not UNSET:
             kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
-            summary = f"VM {disk.name} kept running on {disk.node} after its failover"
+            summary = f"split brain: VM {disk.name} kept running on {disk.node} after its failover"
             detail = f"old disk {disk.id} has writes that the VM lacks"
         elif not (disk.awaited or disk.deleting):
             kind, severity = ProblemKind.OLD_DISK, Severity.INFO

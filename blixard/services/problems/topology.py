@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from itertools import combinations
 
-from blixard.model.cluster import MemberState
+from blixard.model.cluster import Member, MemberState
 from blixard.model.problem import FaultTolerance
 from blixard.model.transport import PathKind
 from blixard.services.problems.facts import Facts
+from blixard.state.liveness import unreachable_since
 
 
 class VoterTopology:
@@ -25,9 +26,7 @@ class VoterTopology:
         voters = [member for member in facts.members if member.votes]
         self.voters = [voter.name for voter in voters]
         self.needed = len(voters) // 2 + 1
-        self.reachable = sorted(
-            voter.name for voter in voters if voter.state is not MemberState.UNREACHABLE
-        )
+        self.reachable = sorted(voter.name for voter in voters if _is_reachable(facts, voter))
         self.indirect = {
             pair: relays
             for pair in combinations(self.reachable, 2)
@@ -81,6 +80,12 @@ def fault_tolerance(facts: Facts) -> FaultTolerance | None:
     topology = VoterTopology(facts)
     critical = (host for host in topology.critical_hosts() if host in facts.state.members)
     return FaultTolerance(spare_hosts=topology.spare_hosts(), critical_nodes=tuple(critical))
+
+
+def _is_reachable(facts: Facts, voter: Member) -> bool:
+    if facts.has_quorum and voter.state is MemberState.UNKNOWN:  # the leader's view is missing
+        return not unreachable_since(facts.state, voter.name)
+    return voter.state is not MemberState.UNREACHABLE
 
 
 def _relays_between(facts: Facts, first: str, second: str) -> frozenset[str] | None:

@@ -35,7 +35,7 @@ def for_lost_host(facts: Facts, vm: VmRecord) -> str:
     elif not vm.deleting:
         remedy += (
             ". If the host is lost and the VM has a backup, run "
-            f"'blixard vm backup restore {vm.name} --replace --host-is-off'"
+            f"'blixard vm backup restore {vm.name} --replace --host-is-off --start'"
         )
     return facts.privileged(remedy)
 

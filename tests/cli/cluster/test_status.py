@@ -50,7 +50,8 @@ async def test_a_failed_vm_on_a_cordoned_node_is_started(run: Run, cluster: ApiN
 async def test_a_cordon_and_a_pending_restart_are_resolved(run: Run, cluster: ApiNode) -> None:
     await cluster.add_vm("web1")
     await run("vm", "update", "web1", "--graphics", "vnc")
-    await run("node", "cordon", "n1")
+    await run("node", "cordon", "n1", "--reason", "new kernel")
+    assert "n1 is cordoned, and accepts no VMs\n          new kernel" in (await run("status")).out
     await follow_remedy(run, "node_cordoned", "node/n1")
     await follow_remedy(run, "vm_restart_required", "vm/web1")
 

@@ -248,6 +248,12 @@ def test_a_healthy_cluster_has_no_problems(steps: list[Step]) -> None:
     assert after(*steps).problems() == []
 
 
+def test_a_stuck_migration_on_a_shared_pool_is_ended_without_data_loss() -> None:
+    world = after(on_pool, migration(OperationState.COMPLETING), vm(node="n2"), lose("n2"))
+    problem = find(world.problems(), "migration_waiting", "operation/2b")
+    assert problem.detail.endswith("blixard vm recover web --host-is-off")
+
+
 def test_the_pool_of_another_tenant_is_hidden() -> None:
     world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
     assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_recover
-short_description: Fail over a VM from a failed Blixard node to a replica
+short_description: Fail over a VM from a failed Blixard node to another node
 version_added: "0.10.0"
 description:
   - Fails a VM over to a node that has a replica or the VM's shared pool, if the VM's host is
