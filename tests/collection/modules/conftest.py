@@ -61,6 +61,7 @@ _MODULES: dict[str, Task] = {
     "backup_schedule": _backup_schedule.ensure,
     "bmc": _bmc.ensure,
     "cluster": _cluster.ensure,
+    "cluster_info": lambda client, params, check: _cluster.info(client, params),
     "cluster_backup": _exports.back_up_state,
     "domain_info": lambda client, params, _check: _vm_import.list_domains(client, params),
     "ha": _ha.ensure,
