@@ -85,7 +85,8 @@ async def _list_problems(session: Session) -> tuple[ListProblemsReply | None, st
     try:
         reply = await session.client.problems()
     except BlixardError as error:  # the daemon is starting or too old, or a policy forbids the call
-        return None, f"unknown: {error.message}"
+        is_old = error.code in {Code.UNSUPPORTED, Code.NOT_FOUND}
+        return None, "unknown: " + ("the daemon is older than 0.14.0" if is_old else error.message)
     return reply, count_problems(reply)
 
 
