@@ -294,10 +294,11 @@ class LeaseLoop:
     def _update_instructions(self) -> None:
         guard, state = self.guard, self._ports.state()
         instructions = self._with_lost_guests()
-        given_up = handed_over_guests(state, self._ports.node).union(self._handovers.vms)
+        handed_over = handed_over_guests(state, self._ports.node)
+        given_up = handed_over.union(self._handovers.vms)
         shared = {uuid for uuid, vm in self._handovers.vms.items() if has_shared_disk(state, vm)}
         instructions = instructions._replace(
-            lost=instructions.lost | given_up, shared=instructions.shared | shared
+            lost=instructions.lost | given_up, shared=(instructions.shared - handed_over) | shared
         )
         if guard.status is not None and guard.is_acknowledged:
             for uuid in guard.instructions.lost - guard.status.alive - given_up:
@@ -408,7 +409,9 @@ class LeaseLoop:
         if needs_reset(state, ports.node, self._handovers.vms.values(), self.guard.status):
             return
         lease, ability = state.leases.get(ports.node), self._ability()
-        if not self._needs_lease():
+        # A handover needs the lease even for a VM without high availability. Without a lease, the
+        # guard would let the watchdog reset the host if the guest is slow to exit.
+        if not (self._needs_lease() or self._handovers.vms):
             may_use_ha = lease is not None or not quorum_blocker(state)
             if not (self._is_caught_up and may_use_ha) or ability.is_recorded(lease):
                 return

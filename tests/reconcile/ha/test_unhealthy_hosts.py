@@ -14,6 +14,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated import ha
 from blixard.model.vm_recovery import ReportOldDisk
 from blixard.reconcile.ha.prospects import Prospects, assess
+from blixard.scheduler.ha.handover import begin_command
 from blixard.services.views.ha import host_loss
 from blixard.state.tables import vms as vm_table
 from tests.reconcile.ha.test_lease_loop import Node
@@ -127,6 +128,7 @@ async def test_handed_over_guest_stays_forbidden_until_its_domain_is_removed(nod
     assert node.cluster.vm().node == "n2"
     assert node.cluster.state.leases["n1"].state is LeaseState.ACTIVE
     assert node.loop.guard.instructions.lost == {"web"}
+    assert not node.loop.guard.instructions.shared, "another guest's slow exit must cause no reset"
     assert await node.loop.end_lost_guest("web") is False, "a handover is no split brain"
     (old_disk,) = node.cluster.state.old_disks
     node.cluster.commit(ReportOldDisk(id=old_disk), "n1")
@@ -159,3 +161,13 @@ async def test_guest_that_cannot_exit_ends_the_lease_only_if_no_other_guest_work
     await node.run(80)
     assert node.cluster.vm().node == ("n1" if has_other_guest else "n2")
     assert not any(disk.handed_over for disk in node.cluster.state.old_disks.values())
+
+
+async def test_manual_handover_holds_a_lease_while_the_guest_exits(node: Node) -> None:
+    node.cluster.commit(ha.SetHaArmed(armed=False))
+    await node.run(35)
+    assert not node.loop.guard.lease_holds
+    node.guard.change = lambda status: status._replace(alive=status.frozen)
+    node.cluster.commit(begin_command(node.cluster.state, node.cluster.vm(), is_automatic=False))
+    await node.run(40)
+    assert node.loop.guard.lease_holds
