@@ -67,7 +67,7 @@ class VmHa(Value, frozen=True):
     why the VM is unprotected or waiting.
 
     `failover_seconds` is the expected time from a failure of the host until the guest starts. If
-    that time includes reading the whole replica, `delay_reason` says why.
+    that time includes reading the whole replica or waiting for locks, `delay_reason` says why.
     """
 
     name: str = ""

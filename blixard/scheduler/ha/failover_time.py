@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
@@ -10,6 +11,8 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.scheduler.ha.expiry import fencing_wait_ms
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.fencing import mount_of
+from blixard.state.pools.locks import describe_lock_expiry, lock_expiry_seconds, shared_pools_of
 
 START_SECONDS = 2
 """The time to promote a small replica, define the domain and start QEMU."""
@@ -20,7 +23,7 @@ CHECKED_BYTES_PER_SECOND = 200 << 30
 
 
 class FailoverTime(NamedTuple):
-    """An estimate. `delay_reason` says why the time grows with the VM's data, or is ''."""
+    """An estimate. `delay_reason` says what delays the start after the fencing, or is ''."""
 
     seconds: int = 0
     delay_reason: str = ""
@@ -34,7 +37,9 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     if not target or (lease := state.leases.get(vm.node)) is None:
         return FailoverTime()
     seconds = fencing_wait_ms(lease, timings_for_lease(lease.lease_ms)) // 1000 + START_SECONDS
-    if vm.location.is_shared or (replica := vm.standby_on(target)) is None:
+    if vm.location.is_shared:
+        return max([FailoverTime(seconds), *_lock_waits(state, vm)])
+    if (replica := vm.standby_on(target)) is None:
         return FailoverTime(seconds)
     seconds += replica.size_bytes // CHECKED_BYTES_PER_SECOND
     reason = replica.full_read_reason or ""
@@ -45,3 +50,10 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
         return FailoverTime(seconds)
     delay = f"node {target} reads {format_bytes(replica.size_bytes)} first, because {reason}"
     return FailoverTime(seconds + read_seconds, delay)
+
+
+def _lock_waits(state: ClusterState, vm: VmRecord) -> Iterator[FailoverTime]:
+    """Yield the earliest start that each pool allows. Locks and the lease run out concurrently."""
+    for pool in shared_pools_of(state, vm):
+        if seconds := lock_expiry_seconds(mount := mount_of(pool, vm.node)):
+            yield FailoverTime(seconds + START_SECONDS, describe_lock_expiry(mount))

@@ -35,6 +35,13 @@ def lock_wait_message(mount: PoolMount) -> str:
     return f"{_WAITING}, which another host or process has locked: {describe_lock_expiry(mount)}"
 
 
+def lock_expiry_seconds(mount: PoolMount) -> int:
+    """Return how long a dead host's locks last with the file server's default settings, or 0."""
+    if mount.is_cephfs:
+        return 65  # The session timeout, which the metadata server checks every 5 s.
+    return 90 if mount.is_nfs4 else 0
+
+
 def describe_lock_expiry(mount: PoolMount) -> str:
     """Return when a file system releases the locks of a dead host."""
     if mount.is_nfs4:
@@ -45,7 +52,7 @@ def describe_lock_expiry(mount: PoolMount) -> str:
             "host or clear its locks on the server"
         )
     if mount.is_cephfs:
-        return "Ceph releases a dead host's locks when it evicts the host, within 300 s by default"
+        return "Ceph releases a dead host's locks when it evicts the host, usually after 60 s"
     return "a lock lasts until its process exits, or until the file server releases the lock"
 
 

@@ -16,6 +16,7 @@ from blixard.model.pool import PoolFencing
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
+from blixard.scheduler.ha.failover_time import FailoverTime, expected_failover_time
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.state.pools.failover import ha_warnings
 from blixard.state.pools.locks import has_io_error, is_waiting_for_lock, reset_wait_message
@@ -26,6 +27,8 @@ from tests.support.storage.pools import NFS3, NFS4
 from tests.support.waiting import until
 
 __all__ = ["hosts"]
+
+LEASE = LeaseRecord(node="n1", renewed_at_ms=0, lease_ms=30_000, guard=True, watchdog_ms=15_000)
 
 
 async def wait_running(hosts: Hosts, uuid: str, after: PowerAction | None = None) -> None:
@@ -92,15 +95,27 @@ async def test_a_manual_failover_of_an_armed_vm_waits_for_the_watchdog(
     await hosts["n1"].stop()
     await fail_over(hosts, vm.uuid, "n2")
     armed = replace(hosts.state.vms[vm.uuid], armed_epoch=vm.permit_epoch)
-    lease = LeaseRecord(
-        node="n1", renewal=1, renewed_at_ms=0, lease_ms=30_000, guard=True, watchdog_ms=15_000
-    )
-    state = replace(hosts.state, leases=hosts.state.leases.insert("n1", lease))
+    state = replace(hosts.state, leases=hosts.state.leases.insert("n1", LEASE))
     assert "watchdog of node n1" in reset_wait_message(state, armed, 49_999, 5_000)
     assert not reset_wait_message(state, armed, 50_000, 5_000)
     assert not reset_wait_message(state, replace(armed, armed_epoch=UNSET), 0, 5_000)
-    expired = state.leases.insert("n1", replace(lease, state=LeaseState.EXPIRED))
+    expired = state.leases.insert("n1", replace(LEASE, state=LeaseState.EXPIRED))
     assert not reset_wait_message(replace(state, leases=expired), armed, 0, 5_000)
+
+
+async def test_the_expected_time_includes_the_wait_for_the_locks(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    vm = await hosts.vm(pool="nas")
+
+    def expected() -> FailoverTime:
+        state = replace(hosts.state, leases=hosts.state.leases.insert("n1", LEASE))
+        return expected_failover_time(state, vm, "n2")
+
+    assert expected() == (52, "")
+    await remount(hosts, monkeypatch, NFS4, PoolFencing.SAFE)
+    assert expected().seconds == 92
+    assert "lease time" in expected().delay_reason
 
 
 async def test_high_availability_on_nfs_comes_with_a_warning(

@@ -106,7 +106,7 @@ status:
         - C(target) is the node on which the VM would start, and C(loss_seconds) is the lag of the
           replica there.
         - C(failover_seconds) is the expected time until the guest starts. If that includes reading
-          the whole replica, C(delay_reason) says why.
+          the whole replica or waiting for file locks, C(delay_reason) says why.
       type: list
       elements: dict
       sample:
