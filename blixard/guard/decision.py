@@ -97,7 +97,6 @@ def decide(
     kill = guests_to_kill(instructions, forbidden).intersection(processes)
     if UNIDENTIFIED in processes:
         kill |= forbidden & instructions.shared  # The process may belong to any of these guests.
-    unfenced = unfenced_guests(instructions, running, kill)
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,
