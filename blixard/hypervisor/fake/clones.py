@@ -38,7 +38,7 @@ class FakeClones(FakeDomains):
             return True
 
         async def work() -> bool:
-            needed, directory = sum(map(len, contents.values())), Path(domain.directory)
+            needed, directory = sum(map(len, contents.values())), Path(domain.overlay.path).parent
             await asyncio.to_thread(
                 disk_clone.check_free_space, directory, needed, clone_source.spare_bytes
             )

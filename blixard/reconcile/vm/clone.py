@@ -12,12 +12,14 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.host import nvram_tpm
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolReport
 from blixard.model.replicated.commands import CloneMade
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.image_progress import ReportCallback
+from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.streaming import streaming_blocker
@@ -60,7 +62,9 @@ async def clone_disks(
     if reason := streaming_blocker(source):
         raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
     await ports.pools.require(disks_of(ports.state(), source))
-    clone_source = None if cloning is UNSET else _clone_source(ports, source, cloning)
+    clone_source = (
+        None if cloning is UNSET else _clone_source(ports, source, cloning, record.location.pool)
+    )
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:
         domain = build_domain(record, ports.pools.paths.files(record), image, user_data="")
@@ -90,24 +94,30 @@ async def _wait_for_changes(ports: ReconcilePorts, source_uuid: str) -> None:
     await ports.pending_changes.wait(source)
 
 
-def _clone_source(ports: ReconcilePorts, source: VmRecord, cloning: Cloning) -> CloneSource:
+def _clone_source(
+    ports: ReconcilePorts, source: VmRecord, cloning: Cloning, pool: str
+) -> CloneSource:
     state = ports.state()
 
     def volume_path(name: str) -> str:
         return ports.volumes.disk(state.volumes[name], read_only=True).path
 
-    disk_space, rules = state.rooms.get(ports.node), state.placement_rules
-    spare_mib = (
-        disk_space.disk_mib * rules.free_disk_per_mille // 1000
-        if disk_space and rules.enforced
-        else 0
-    )
+    rules = state.placement_rules
+    size_mib = _file_system_mib(state, ports.node, pool)
+    spare_mib = size_mib * rules.free_disk_per_mille // 1000 if rules.enforced else 0
     return CloneSource(
         uuid=source.uuid,
         snapshot=cloning.snapshot,
         volumes={volume_path(old): volume_path(new) for new, old in cloning.volumes.items()},
         spare_bytes=spare_mib * MIB,
     )
+
+
+def _file_system_mib(state: ClusterState, node: str, pool: str) -> int:
+    """Return the reported size of a pool or of the data directory on a node, or 0."""
+    if pool in state.pools:
+        return state.pools[pool].reports.get(node, PoolReport()).size_mib
+    return state.rooms[node].disk_mib if node in state.rooms else 0
 
 
 class _CloneProgress:

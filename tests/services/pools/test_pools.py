@@ -13,7 +13,9 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.placement import RoomRecord
 from blixard.model.pool import DiskLocation, PoolSpec
+from blixard.model.replicated.commands import ReportRoom
 from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.state import codec
@@ -231,3 +233,13 @@ async def test_a_pool_is_available_again_when_its_hung_mount_is_replaced(
         await asyncio.to_thread(mount.detach)
         mount.backing.replace(mount.path)
         await until(problem, "the pool is available", holds=lambda text: not text)
+
+
+async def test_a_clone_in_a_pool_ignores_the_reserve_of_the_data_disk(node: InProcessNode) -> None:
+    await put(node)
+    await node.apply(image="tiny", pool="fast", state=DesiredState.STARTED)
+    await node.wait("web1", WaitCondition.RUNNING)
+    await node.propose(ReportRoom(room=RoomRecord(node="n1", disk_mib=1 << 40, free_mib=1 << 40)))
+    await node.apply("web2", clone_of="web1", pool="fast")
+    await node.wait("web2", WaitCondition.DEFINED)
+    assert all(path.is_relative_to(node.root / "fast") for path in files(node, "web2"))
