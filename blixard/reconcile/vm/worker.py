@@ -608,7 +608,8 @@ class VmWorker:
             error, wait, self._failures = lock_wait, lock_wait.retry_after or wait, 0
         next_round = NextRound(wait, is_backoff=True)
         self._failures += 1
-        _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)
+        if not (lock_wait and is_waiting_for_lock(record)):
+            _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)
         if record.settled and record.report.state is VmState.FAILED and not record.deleting:
             # Keep the original failure's message, which matters more than this error.
             return next_round
