@@ -235,9 +235,7 @@ class Pipeline:
         """
         is_forwarded_to_leader = call.entry_node and call.method.where is Routing.LEADER
         is_diagnosis = call.method.key == HEALTH_METHOD or call.method.service == "ProblemService"
-        return is_diagnosis or (
-            bool(is_forwarded_to_leader) and self._can_lead()
-        )
+        return is_diagnosis or (bool(is_forwarded_to_leader) and self._can_lead())
 
     def context_for(self, principal: Principal) -> NodeContext:
         """Return the node context with the state restricted to the principal's tenants."""

@@ -49,10 +49,10 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
-from blixard.state.replication import detached_volumes, old_disks
+from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, permits
+from blixard.state.vm import addresses, detached_volumes, permits
 from blixard.state.vm.handover import with_old_disk_marked
 
 RuleResult = tuple[ClusterState, str]

@@ -22,7 +22,7 @@ from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import is_lagging, replication_status
 from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
-from blixard.state.replication import detached_volumes
+from blixard.state.vm import detached_volumes
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.verification import describe_verification, is_verifying
 

@@ -18,8 +18,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
-from blixard.state.replication import detached_volumes
-from blixard.state.vm import crashes
+from blixard.state.vm import crashes, detached_volumes
 
 _TIMINGS = HaTimings()
 """The default timings of high availability.

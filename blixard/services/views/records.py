@@ -37,8 +37,8 @@ from blixard.state.nodes.health import host_faults
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
-from blixard.state.replication import detached_volumes, split_brains
-from blixard.state.vm import crashes, disk_damage
+from blixard.state.replication import split_brains
+from blixard.state.vm import crashes, detached_volumes, disk_damage
 
 _EMPTY = VmSpec()
 _OMITTED_VALUES = {name: BY_NAME[name].default for name in (*hardware.FIELDS, *quiesce.FIELDS)} | {

@@ -16,9 +16,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
-from blixard.state.replication.detached_volumes import without_reattached
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
+from blixard.state.vm.detached_volumes import without_reattached
 
 RuleResult = tuple[ClusterState, str]
 
