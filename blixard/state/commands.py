@@ -32,7 +32,7 @@ from blixard.state import audit_descriptions, disk_moves, failover, feature_leve
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, bmcs, handover, leases
+from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -42,9 +42,19 @@ from blixard.state.network import security_groups
 from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
-from blixard.state.replication import old_disks, split_brains, verification
+from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
-from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
+from blixard.state.vm import (
+    addresses,
+    clones,
+    crashes,
+    disk_damage,
+    handover,
+    permits,
+    snapshots,
+    verification,
+    volumes,
+)
 from blixard.state.vm import lifecycle as vms
 
 

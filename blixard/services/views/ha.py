@@ -5,20 +5,20 @@ from __future__ import annotations
 from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
-from blixard.scheduler.ha import faults
+from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
+from blixard.scheduler.ha.failover_time import expected_failover_time
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
-from blixard.scheduler.replication.failover_time import expected_failover_time
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.liveness import unreachable_since
-from blixard.state.vm import crashes
+from blixard.state.vm import crashes, detached_volumes
 
 _TIMINGS = HaTimings()
 """The default timings of high availability.
@@ -153,7 +153,7 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         starts=assignment.starts and not problem,
         loss_seconds=0 if problem else assignment.loss_ms // 1000,
         max_loss_seconds=vm.spec.allowed_loss_seconds,
-        message=message,
+        message="; ".join(filter(None, (message, detached_volumes.describe(state, vm)))),
         failover_seconds=expected.seconds,
         delay_reason=expected.delay_reason,
     )

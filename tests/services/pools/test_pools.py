@@ -13,7 +13,9 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.placement import RoomRecord
 from blixard.model.pool import DiskLocation, PoolSpec
+from blixard.model.replicated.commands import ReportRoom
 from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.state import codec
@@ -22,6 +24,7 @@ from tests.services.network.test_networks import refused
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.storage.fuse_mount import fuse_mount, needs_fuse
 from tests.support.vm import backups
+from tests.support.waiting import until
 
 SET = "PoolService/SetPool"
 VOLUME = (DiskSpec(volume="data", size_mib=4),)
@@ -206,3 +209,37 @@ async def test_a_failed_move_waits_until_it_is_requested_again(
     assert not any(place.error for place in locations())
     await request("fast")
     await wait_in_pool(node, "fast")
+
+
+@needs_fuse
+@pytest.mark.parametrize("shared", [False, True])
+async def test_a_pool_is_available_again_when_its_hung_mount_is_replaced(
+    node: InProcessNode,
+    shared: bool,
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The FUSE server lacks chown, so the node hangs while it attaches to the shared pool."""
+
+    def problem() -> str:
+        return node.state.pools["fast"].reports["n1"].problem
+
+    with fuse_mount(tmp_path_factory.mktemp("fuse")) as mount:
+        await put(node, path=str(mount.path), shared=shared)
+        await asyncio.to_thread(mount.hang)
+        with monkeypatch.context() as patch:
+            patch.setattr("blixard.reconcile.pools.access.PROBE_SECONDS", 0.2)
+            await until(problem, "the hang is reported", holds=lambda text: "not respond" in text)
+        await asyncio.to_thread(mount.detach)
+        mount.backing.replace(mount.path)
+        await until(problem, "the pool is available", holds=lambda text: not text)
+
+
+async def test_a_clone_in_a_pool_ignores_the_reserve_of_the_data_disk(node: InProcessNode) -> None:
+    await put(node)
+    await node.apply(image="tiny", pool="fast", state=DesiredState.STARTED)
+    await node.wait("web1", WaitCondition.RUNNING)
+    await node.propose(ReportRoom(room=RoomRecord(node="n1", disk_mib=1 << 40, free_mib=1 << 40)))
+    await node.apply("web2", clone_of="web1", pool="fast")
+    await node.wait("web2", WaitCondition.DEFINED)
+    assert all(path.is_relative_to(node.root / "fast") for path in files(node, "web2"))
