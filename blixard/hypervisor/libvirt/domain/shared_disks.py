@@ -58,14 +58,20 @@ def update_io_mode(connect: Any, domain: Any) -> None:
 
 
 def check_owner(connect: Any, /, *, paths: Iterable[str]) -> None:
-    """Check that QEMU on this host can open the shared disks of a guest that runs elsewhere."""
+    """Check that QEMU on this host can open the shared disks of a guest that runs elsewhere.
+
+    Raises UNAVAILABLE for a disk that is missing or belongs to root, because the source may still
+    be attaching a new volume.
+    """
     uid, _ = process_owner(connect)
     for path in filter(is_shared, paths):
         with file_errors("examining a shared disk"):
-            owner = Path(path).stat().st_uid
+            owner = Path(path).stat().st_uid if Path(path).exists() else None
+        if owner is None:
+            raise BlixardError(Code.UNAVAILABLE, f"the shared disk {path} does not exist")
         if uid not in {0, owner}:
             raise BlixardError(
-                Code.FAILED_PRECONDITION,
+                Code.UNAVAILABLE if owner == 0 else Code.FAILED_PRECONDITION,
                 f"{path} belongs to user {owner}, and QEMU runs as user {uid} on the target: use "
                 "the same user ID on all hosts, or migrate the VM offline",
             )
