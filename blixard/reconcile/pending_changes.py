@@ -10,6 +10,7 @@ import asyncio
 from contextlib import suppress
 
 from blixard.aiokit.watermark import Watermark
+from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.replicated.records import VmRecord
 
 WAIT_SECONDS = 60.0
@@ -18,6 +19,12 @@ WAIT_SECONDS = 60.0
 A worker can be busy for hours, for example with fetching the image for a CD-ROM drive. The VM must
 still be backed up and replicated meanwhile.
 """
+
+
+def is_before_sending(operation: OperationRecord, node: str) -> bool:
+    """Return whether the node is the source, and the migration has not touched the VM yet."""
+    is_early = operation.state in {OperationState.PREPARING, OperationState.TRANSFERRING}
+    return node == operation.source and is_early and operation.sending is not True
 
 
 class PendingChanges:

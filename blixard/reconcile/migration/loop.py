@@ -29,7 +29,6 @@ from blixard.reconcile.migration.plan import (
     Step,
     abort_reason,
     aborted_state,
-    is_before_sending,
     next_step,
 )
 from blixard.reconcile.migration.ports import MigrationPorts, encode
@@ -40,6 +39,7 @@ from blixard.reconcile.migration.target import (
     remove_stale_sockets,
 )
 from blixard.reconcile.migration.verification_wait import wait_for_verification
+from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.vm.pool_files import discard_root_disk
 
 _log = structlog.get_logger(__name__)

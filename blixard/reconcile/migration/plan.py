@@ -49,12 +49,6 @@ def _next_target_step(operation: OperationRecord) -> Step:
     return Step.RESUME if operation.state is _S.COMPLETING else Step.WATCH
 
 
-def is_before_sending(operation: OperationRecord, node: str) -> bool:
-    """Return whether the node is the source, and the migration has not touched the VM yet."""
-    is_early = operation.state in {_S.PREPARING, _S.TRANSFERRING}
-    return node == operation.source and is_early and operation.sending is not True
-
-
 def abort_reason(operation: OperationRecord, vm: VmRecord) -> str:
     """Return why the migration must be aborted, or '' if it should continue."""
     return cancel_reason(operation, vm) or operation.overdue or ""

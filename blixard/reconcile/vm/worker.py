@@ -26,7 +26,7 @@ from blixard.model.replicated.commands import (
 )
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
-from blixard.reconcile.migration.plan import is_before_sending
+from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
