@@ -85,6 +85,11 @@ class Vm:
         """The pools that hold the VM's disks."""
         return {disk.pool for disk in self.disks.values()}
 
+    @property
+    def can_migrate(self) -> bool:
+        """False for a guest that is on, has snapshots, and has both shared and local disks."""
+        return self.power is Power.STOPPED or not (self.snapshots and self.pools > {SHARED_POOL})
+
     def disks_at(self, snapshot: str) -> Disks:
         """Return the disks with a snapshot's data. A disk that has grown since keeps its size."""
         saved = self.snapshots[snapshot].disks

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from random import Random
 
+from blixard.hypervisor.contract.migration import MIXED_POOLS
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import Operation, OperationState
 from tests.system.lab.sequences.cluster import Cluster, wait_resolved
@@ -32,6 +33,9 @@ class Migrate(Step):
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         return (cls(vm, hops) for hops in (1, 2))
+
+    def refusal(self, model: Model) -> str:
+        return "" if model.vms[self.vm].can_migrate else MIXED_POOLS
 
     def run(self, cluster: Cluster, model: Model) -> None:
         operation = self._begin(cluster)
@@ -85,7 +89,8 @@ class Drain(Step):
 
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
-        yield cls(vm)
+        if all(other.can_migrate for other in model.vms.values()):
+            yield cls(vm)
 
     def run(self, cluster: Cluster, model: Model) -> None:
         node = cluster.client.vm(self.vm).node
