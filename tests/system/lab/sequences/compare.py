@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 from blixard.model.vm import SnapshotState
-from blixard.model.volume import MIB
 from blixard.replication import index
+from blixard.replication.pieces import read_piece
+from blixard.replication.replica import MERGE_DELTAS
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import DATA, Cluster, wait_resolved
 from tests.system.lab.sequences.guest import BOOT_SECTOR
@@ -54,20 +56,14 @@ def difference(actual: bytes | None, expected: bytes) -> str:
     return f"has the value {actual[offset]} at offset {offset}, not {expected[offset]}"
 
 
-def file_difference(
-    host: Host, path: str, label: str, disk: Disk, snapshot: str = "", *, may_be_short: bool = False
-) -> str:
+def file_difference(host: Host, path: str, label: str, disk: Disk, snapshot: str = "") -> str:
     """Describe how a file differs from a disk of the model, or return ''."""
     try:
         key = (host.name, path, host.path(path).stat().st_ctime_ns, snapshot, disk)
     except FileNotFoundError:
         return f"has no file {path} on {host.name}"
     if key not in _matched:
-        expected = disk.content(BOOT_SECTOR if label == ROOT else b"")
-        actual = read_disk(host, path, snapshot)
-        if actual is not None and may_be_short:
-            actual = actual.ljust(len(expected), b"\0")
-        if found := difference(actual, expected):
+        if found := difference(read_disk(host, path, snapshot), _content(label, disk)):
             return f"{found} ({path} on {host.name})"
         _matched.add(key)
     return ""
@@ -80,14 +76,28 @@ def _check_disk(cluster: Cluster, vm: str, label: str, disk: Disk, snapshot: str
     assert not found, f"WRONG DATA: disk {label} of {vm or 'no VM'}{place} {found}"
 
 
-def _replica_difference(
-    host: Host, directory: str, file: index.DiskFile, label: str, vm: Vm
-) -> str:
-    disk = vm.disks[label]
-    if file.size_bytes != disk.size_mib * MIB:
-        return f"has {file.size_bytes} bytes, not {disk.size_mib} MiB"
-    # The index has the disk's size. The file grows only when it is next written or promoted.
-    return file_difference(host, f"{directory}/{file.file}", label, disk, may_be_short=True)
+def _content(label: str, disk: Disk) -> bytes:
+    return disk.content(BOOT_SECTOR if label == ROOT else b"")
+
+
+def _read_replica_disk(
+    host: Host, directory: str, disk: index.DiskFile, deltas: Iterable[index.Delta]
+) -> bytes | None:
+    """Return a disk as a failover would produce it: grown, and with the unmerged deltas."""
+    if (merged := read_disk(host, f"{directory}/{disk.file}")) is None:
+        return None
+    content = bytearray(merged.ljust(disk.size_bytes, b"\0"))
+    for delta in deltas:
+        offset = 0
+        while offset < delta.length:
+            try:
+                file, piece, data, offset = read_piece(host.path(directory), delta, offset)
+            except index.ReplicaDamagedError:  # also if the node has just merged the delta
+                return None
+            for extent, part in piece.parts(data) if file == disk.file else ():
+                end = extent.offset + extent.length
+                content[extent.offset : end] = bytes(extent.length) if extent.zero else part
+    return bytes(content)
 
 
 def _check_replica(cluster: Cluster, name: str, vm: Vm, applied_at_ms: int) -> None:
@@ -103,18 +113,16 @@ def _check_replica(cluster: Cluster, name: str, vm: Vm, applied_at_ms: int) -> N
             return f"there is no complete replica: {status}"
         host, directory = cluster.hosts[replicas[0].node], f"{DATA}/standby/{record.uuid}"
         stored = index.read(host.path(directory))
-        if stored.whole is None or stored.deltas:
+        if stored.whole is None or len(stored.deltas) >= MERGE_DELTAS:
             return f"{host.name} has not merged the replica: {stored}"
         if stored.whole.disks.keys() != labels.keys():
             found = f"the disks are {list(stored.whole.disks)}, not {labels}"
         else:
-            found = "; ".join(
-                f"disk {label} {text}"
-                for key, label in labels.items()
-                if (
-                    text := _replica_difference(host, directory, stored.whole.disks[key], label, vm)
-                )
-            )
+            found = ""
+            for key, label in labels.items():
+                actual = _read_replica_disk(host, directory, stored.whole.disks[key], stored.deltas)
+                if text := difference(actual, _content(label, vm.disks[label])):
+                    found = f"disk {label} {text} ({directory} on {host.name})"
         if stored.whole.taken_at_ms > applied_at_ms and index.read(host.path(directory)) == stored:
             assert not found, f"WRONG DATA in the replica of {name}: {found}"
         return found and f"{found}: {status}"
