@@ -49,6 +49,7 @@ class ReplicationTargetLoop:
         self._tasks: list[asyncio.Task[None]] = []
         self._transfers: dict[asyncio.Task[None], ReplicationConnection] = {}
         self._closed = False
+        self._awaits_migration = False  # A migration may delay the removal of a replica.
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
@@ -158,7 +159,8 @@ class ReplicationTargetLoop:
             # long as a damaged replica is listed as complete.
             state = ports.state()
             listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
-            return state.replicas_by_node.get(ports.node), state.vms if listed else None
+            watches_vms = listed or self._awaits_migration
+            return state.replicas_by_node.get(ports.node), state.vms if watches_vms else None
 
         async for _ in ports.watch(watched):
             self._wakeup.set()
@@ -185,7 +187,9 @@ class ReplicationTargetLoop:
 
     async def _remove_obsolete_replicas(self) -> None:
         store = self._ports.replicas
-        unassigned = [uuid for uuid in await store.uuids() if not self._is_needed(uuid)]
+        unassigned = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
+        self._awaits_migration = bool(unassigned)
+        unassigned = [uuid for uuid in unassigned if not self._is_needed(uuid)]
         if unassigned:
             # Catch up with the log before removing replicas. While the log is being replayed, the
             # state may not list a needed replica yet.
