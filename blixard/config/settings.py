@@ -284,8 +284,8 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
         _meta(
             "How live migrations send disks and memory. auto: directly between the QEMU processes "
             "(native TLS) if that is possible and both nodes have QEMU 9.0, and otherwise through "
-            "the tunnel. native: like auto, but this node also sends with native TLS if a QEMU is "
-            "older. tunnel: migrations from and to this node always use the tunnel."
+            "the tunnel. native: the same as auto. tunnel: migrations from and to this node always "
+            "use the tunnel."
         ),
     ] = "auto"
     native_ports: Annotated[
@@ -300,7 +300,7 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
         int,
         _meta(
             "Parallel connections (multifd) for the memory of a live migration with native TLS. "
-            "The lower value of the two nodes applies. Values above 1 need QEMU 9.0 on both nodes.",
+            "The lower value of the two nodes applies.",
             ge=1,
             le=64,
         ),
@@ -495,6 +495,13 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     forward_beyond_loopback: Annotated[
         bool, _meta("Allow port forwards to VMs on addresses that other hosts can reach.")
     ] = False
+    verify_before_failover: Annotated[
+        bool,
+        _meta(
+            "In a failover to this node, verify all data of the replica before the guest starts, "
+            "instead of afterwards. The outage then grows with the amount of data."
+        ),
+    ] = False
 
 
 class Ha(msgspec.Struct, frozen=True, kw_only=True):
@@ -503,7 +510,7 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
     watchdog: Annotated[
         str,
         _meta(
-            "Watchdog device that resets the host if the guard cannot freeze the armed guests. "
+            "Watchdog device that resets the host if the guard cannot fence the armed guests. "
             "The guard opens the device only once the node has a VM with high availability. "
             "Empty: no watchdog; high availability then needs a BMC that may power off the host.",
             form="path?",

@@ -41,6 +41,7 @@ from blixard.model.image import ImageFormat
 
 __all__ = [
     "ACTIVE_STATES",
+    "NO_SPACE",
     "Accelerator",
     "Backend",
     "Cdrom",
@@ -57,6 +58,9 @@ __all__ = [
     "ProgressCallback",
     "Seed",
 ]
+
+NO_SPACE = "no space left on the host's disk"
+"""The part of `Observation.reason` that identifies a full file system."""
 
 ProgressCallback = Callable[[int, int], Awaitable[bool]]
 """Receives the bytes done and the total. Returning False cancels and undoes the operation."""
@@ -102,6 +106,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param agent_connected: a guest agent has opened its channel, although it may still be
         unresponsive. ``addresses`` holds the agent's last report, if there is one.
     :param macs: the MAC addresses in the persistent definition and in the running guest.
+    :param volumes: the names of the running guest's volumes; while off, those in the definition.
     :param vcpus: the running guest's vCPU count; None while off.
     :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
         never takes effect in a guest without a balloon driver.
@@ -135,6 +140,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     changed: tuple[str, ...] = ()
     agent_connected: bool = False
     macs: tuple[str, ...] = ()
+    volumes: frozenset[str] = frozenset()
     vcpus: int | None = None
     memory_mib: int | None = None
     max_memory_mib: int | None = None
@@ -147,6 +153,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     other_accelerator: bool = False
     streaming: bool = False
     has_disk_error: bool = False
+
+    @property
+    def is_out_of_space(self) -> bool:
+        """Whether the guest is paused because the file system of one of its disks is full."""
+        return self.has_disk_error and NO_SPACE in self.reason
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,11 +16,13 @@ class SetPoolRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     create_only: bool = False
     dry_run: bool = False
+    expect_revision: int = 0
 
 
 class DeletePoolRequest(Value, frozen=True):
     name: str = ""
     dry_run: bool = False
+    tenant: str = ""
 
 
 class GetPoolRequest(Value, frozen=True):

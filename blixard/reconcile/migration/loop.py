@@ -25,7 +25,12 @@ from blixard.model.standby import StandbyRecord
 from blixard.reconcile.migration.data_path import probe_native
 from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
-from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
+from blixard.reconcile.migration.plan import (
+    Step,
+    abort_reason,
+    aborted_state,
+    next_step,
+)
 from blixard.reconcile.migration.ports import MigrationPorts, encode
 from blixard.reconcile.migration.source import MigrationSource
 from blixard.reconcile.migration.target import (
@@ -33,6 +38,8 @@ from blixard.reconcile.migration.target import (
     advance_migration,
     remove_stale_sockets,
 )
+from blixard.reconcile.migration.verification_wait import wait_for_verification
+from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.vm.pool_files import discard_root_disk
 
 _log = structlog.get_logger(__name__)
@@ -92,10 +99,10 @@ class MigrationLoop:
         """
         return encode(self._ports.require_native_tls().answer_probe(source))
 
-    async def native_blocker(self, target: str) -> str:
-        """Return why a migration to `target` could not use native TLS now; '' if it could."""
+    async def native_blocker(self, uuid: str, target: str) -> str:
+        """Return why a VM could not migrate to `target` with native TLS now; '' if it could."""
         try:
-            await probe_native(self._ports, target)
+            await probe_native(self._ports, uuid, target)
         except BlixardError as error:
             return error.message
         return ""
@@ -241,6 +248,8 @@ class _Participant:
                 self._release_slot()
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
+            if vm is not None and is_before_sending(operation, self._ports.vms.node):
+                await self._ports.vms.pending_changes.wait(vm)
             # The VM's worker, or another operation on the VM, may still be executing an older step.
             async with self._ports.vms.vm_locks.lock(operation.vm):
                 if await self._step() is Step.WATCH:
@@ -286,6 +295,8 @@ class _Participant:
             ).run()
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+        if await wait_for_verification(self._ports, operation, vm):
+            return
         if not self._has_slot:
             message = f"queued behind other migrations to {operation.target}"
             if self._slots.locked() and operation.message != message:

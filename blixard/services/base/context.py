@@ -26,7 +26,9 @@ from blixard.security.policy import Resource
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import with_generated_values
 from blixard.services.base.node_context import NodeContext
+from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
+from blixard.services.base.revisions import check_revision
 from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
@@ -82,8 +84,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
 
     def reauthorize(self) -> None:
-        """Authorize the call again, because the state may have changed."""
+        """Authorize the call and check its tenant again, because the state may have changed."""
         self.authorizer.reauthorize(self.node_ctx, self.call)
+        check_owner(self.call, self.node_ctx.state)
 
     def denial(self, method: Method, request: Value) -> BlixardError | None:
         """Return the authorization error that the caller would get for `method`, or None.
@@ -134,6 +137,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
             if (earlier_outcome := self.stored_outcome()) is not None:
                 return earlier_outcome
             self.reauthorize()
+            check_revision(self.call.request, self.node_ctx.state)
             decision = self.node_ctx.pending_placements.decide_with_pending(
                 decide, self.node_ctx.state
             )
@@ -154,6 +158,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         :returns: the resulting state, with the resources of all tenants.
         :raises BlixardError: the reason a command would be rejected.
         """
+        check_revision(self.call.request, self.node_ctx.state)
         state = initial = self.node_ctx.state_machine.state
         for body in bodies:
             if body is not None:

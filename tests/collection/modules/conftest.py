@@ -47,6 +47,12 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 Task = Callable[..., dict[str, Any]]
 SMALL = {"image": "tiny:1", "memory": 64}
+SPECS: dict[str, dict[str, Any]] = {
+    name: spec
+    for name, spec in vars(_argspec).items()
+    if isinstance(spec, dict) and "argument_spec" in spec
+}
+"""The argument specs of all modules."""
 
 _MODULES: dict[str, Task] = {
     "audit_info": lambda client, params, _check: _audit.info(client, params),
@@ -55,6 +61,7 @@ _MODULES: dict[str, Task] = {
     "backup_schedule": _backup_schedule.ensure,
     "bmc": _bmc.ensure,
     "cluster": _cluster.ensure,
+    "cluster_info": lambda client, params, check: _cluster.info(client, params),
     "cluster_backup": _exports.back_up_state,
     "domain_info": lambda client, params, _check: _vm_import.list_domains(client, params),
     "ha": _ha.ensure,

@@ -1,4 +1,4 @@
-"""Handles the ownership of disks in shared pools. Every function blocks.
+"""Handles the ownership and the I/O mode of disks in shared pools. Every function blocks.
 
 A shared pool is a storage pool that several hosts have mounted, for example over NFS.
 
@@ -16,9 +16,13 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+import libvirt
+
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.libvirt.xml.disks import set_io_mode
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 
@@ -45,15 +49,29 @@ def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
                     os.chown(path, uid, gid)
 
 
+def update_io_mode(connect: Any, domain: Any) -> None:
+    """Select native AIO in a definition that version 0.13.0 wrote, or that a revert restored."""
+    root = from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE))
+    changes = [set_io_mode(disk) for disk in root.iterfind("devices/disk")]
+    if any(changes):
+        connect.defineXML(to_xml(root))
+
+
 def check_owner(connect: Any, /, *, paths: Iterable[str]) -> None:
-    """Check that QEMU on this host can open the shared disks of a guest that runs elsewhere."""
+    """Check that QEMU on this host can open the shared disks of a guest that runs elsewhere.
+
+    Raises UNAVAILABLE for a disk that is missing or belongs to root, because the source may still
+    be attaching a new volume.
+    """
     uid, _ = process_owner(connect)
     for path in filter(is_shared, paths):
         with file_errors("examining a shared disk"):
-            owner = Path(path).stat().st_uid
+            owner = Path(path).stat().st_uid if Path(path).exists() else None
+        if owner is None:
+            raise BlixardError(Code.UNAVAILABLE, f"the shared disk {path} does not exist")
         if uid not in {0, owner}:
             raise BlixardError(
-                Code.FAILED_PRECONDITION,
+                Code.UNAVAILABLE if owner == 0 else Code.FAILED_PRECONDITION,
                 f"{path} belongs to user {owner}, and QEMU runs as user {uid} on the target: use "
                 "the same user ID on all hosts, or migrate the VM offline",
             )

@@ -16,7 +16,8 @@ function describe(rules, preposition, withoutRules) {
   const texts = rules.map(({ protocol, ports, address, label }) =>
     [protocol, ports, (address || label) && `${preposition} ${address || label}`].filter(Boolean).join(" "),
   );
-  return texts.join(", ") || html`<span class="muted">${withoutRules}</span>`;
+  if (texts.length === 0) return html`<span class="muted">${withoutRules}</span>`;
+  return texts.map((text) => html`<div>${text}</div>`);
 }
 
 /** @type {Column<Group>[]} */
@@ -36,9 +37,14 @@ const COLUMNS = [
     label: "Actions",
     hideLabel: true,
     align: "end",
-    cell: ({ spec }) =>
+    cell: ({ spec, revision }) =>
       html`<${Menu} iconOnly label=${`Actions for ${spec.name}`} items=${[
-        { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(SecurityGroupDialog, { old: spec }) },
+        {
+          label: "Edit",
+          icon: "edit",
+          needs: SET,
+          onSelect: () => openDialog(SecurityGroupDialog, { base: { spec, revision } }),
+        },
         {
           label: "Delete",
           icon: "delete",

@@ -70,7 +70,7 @@ def _status(reply: dict) -> dict:
 
 def _armed_nodes(status: dict) -> str:
     names = ", ".join(node["name"] for node in status["nodes"] if node["armed_vms"])
-    return names and f"no VM fails over any more, but guests on {names} are still armed and can be frozen"
+    return names and f"no VM fails over any more, but guests on {names} are still armed and can be fenced"
 
 
 def _plan_problems(plan: dict) -> str:
