@@ -30,6 +30,7 @@ from blixard.replication import sending
 from blixard.replication.store import ReplicaStore
 from blixard.services.views.replication import replication_status
 from tests.support.clusters.in_process_hosts import Hosts
+from tests.support.waiting import until
 
 VOLUME = VolumeRecord(
     name="data", uuid="22222222-2222-2222-2222-222222222222", node="n1", size_mib=4
@@ -190,6 +191,17 @@ async def test_each_interval_commits_one_command_for_all_replicas(guest: Guest) 
     await guest.until(lambda: guest.hosts.log.applied.value == first + 2)
     assert len(guest.sent) - attempts >= 4
     assert await guest.promoted_disks("n2") == await guest.promoted_disks("n3") == guest.disks()
+
+
+async def test_update_that_waited_for_a_change_is_reported_in_its_interval(guest: Guest) -> None:
+    first, attempts = guest.replica, len(guest.sent)
+    guest.change(spec={"disk_mib": 128}, disk_bytes=128 * MIB)
+    await until(lambda: len(guest.sent) > attempts, "an update ends without a report")
+    async with guest.hosts["n1"].vm_locks.lock(guest.uuid):  # keeps the next change pending
+        guest.change(spec={"protect": Protect(copies=1, every_seconds=3599)})
+        await guest.until(lambda: guest.replica != first)
+        older = guest.replica
+    await guest.until(lambda: guest.replica != older)
 
 
 async def test_a_stop_sends_the_last_changes_first_and_then_nothing(guest: Guest) -> None:

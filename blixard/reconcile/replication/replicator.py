@@ -336,7 +336,9 @@ class Replicator:
                 await self._propose(vm, replicas)
             finally:
                 self._release_flush_waiters(served)
-            if any(replica.is_whole or replica.error for replica in replicas):
+            # A report that precedes the interval's updates does not count as their report.
+            has_begun = any(target.tick == self._tick for target in self._replica_states.values())
+            if has_begun and any(replica.is_whole or replica.error for replica in replicas):
                 self._reported_tick = self._tick
         for replica_state in self._replica_states.values():
             if replica_state.latest_record in replicas:
