@@ -30,6 +30,7 @@ from blixard.model.pool import PoolNode
 from blixard.model.schedule import Retention, ScheduledVm
 from blixard.model.security_group import SecurityRule
 from blixard.model.standby import Standby
+from blixard.model.verification import Verification
 from blixard.schema import convert
 from blixard.schema.descriptors import descriptor, file_set, message_class
 from blixard.schema.methods import BY_KEY, METHODS, Kind
@@ -48,7 +49,8 @@ VALUES = sorted(
         and item is not Value
         and not item.__name__.endswith("Record")
     }
-    | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby},  # from modules with records
+    # These are from modules with records.
+    | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, Verification},
     key=lambda cls: cls.__name__,
 )
 

@@ -46,6 +46,7 @@ async def test_advised_remedy_clears_the_damage(
 
     if "restore" in remedy:
         await pair.run("vm stop web1")
+        remedy += " --yes"
     await pair.run(remedy)
     await pair.until(lambda state: not corrupt_disks(state.vm("web1")))
     await pair.run("vm update web1 --copies 1")
