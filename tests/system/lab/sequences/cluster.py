@@ -102,9 +102,8 @@ class Cluster:
 
     def repair(self) -> None:
         """Start the hosts and uncordon the nodes that an earlier run has left off or cordoned."""
-        for name, host in self.hosts.items():
-            if not host.init:
-                self.env.lab("start", name)
+        for host in self.hosts.values():
+            _start_if_off(host)
         self.wait_healthy()
         for name in self.hosts:
             self.client.uncordon_node(name)
@@ -172,6 +171,10 @@ class Cluster:
         definition = self.hosts[record.node].path(f"{directory}/libvirt/qemu/{name}.xml")
         if (attached := _writable_disks(definition)) != wanted:
             yield f"the domain of {name} has the disks {attached}, not {wanted}: {status.message}"
+        # After a power cut, the first status can be from before, while the guest is now starting.
+        latest = self.client.vm(name)
+        if (latest.revision, latest.status.state) != (record.revision, status.state):
+            yield f"{name} has changed to {latest}"
 
     def _unapplied_to_disk(self, vm: str, label: str, disk: Disk) -> Iterator[str]:
         host, files = self.files_of(vm, label)
@@ -196,8 +199,11 @@ def pool_roots(host: Host) -> dict[str, str]:
 
 
 def _virtual_size(qcow2: Path) -> int:
-    with qcow2.open("rb") as file:
-        return int.from_bytes(file.read(32)[24:])
+    try:
+        with qcow2.open("rb") as file:
+            return int.from_bytes(file.read(32)[24:])
+    except FileNotFoundError:  # A move has just removed the file.
+        return 0
 
 
 def _writable_disks(definition: Path) -> set[str | None]:
@@ -208,6 +214,11 @@ def _writable_disks(definition: Path) -> set[str | None]:
         return set()
     disks = (disk for disk in root.iterfind(".//devices/disk") if disk.find("readonly") is None)
     return {source.get("file") for disk in disks for source in disk.iterfind("source")}
+
+
+def _start_if_off(host: Host) -> None:
+    if not host.init:
+        host.lab("start", host.name)
 
 
 def _configure(host: Host) -> None:
@@ -228,7 +239,7 @@ def sequence_cluster(name: str, existing: str = "") -> Iterator[Cluster]:
 
     :param existing: a running lab of three hosts to use instead, which is not removed.
     """
-    with lab_environment(name, existing) as env:
+    with lab_environment(name, existing, prepare=_start_if_off) as env:
         with ThreadPoolExecutor() as threads:
             list(threads.map(_configure, env.hosts.values()))
         cluster = Cluster(env)
