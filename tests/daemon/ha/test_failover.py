@@ -127,7 +127,8 @@ async def test_vm_of_an_agent_node_fails_over_only_while_the_cluster_is_armed() 
             waiting = (await client.vm("web")).status.ha
             assert waiting is not None and "is disarmed" in waiting.message
             await client.set_ha_armed(True)
-            await until_all(client, HaState.PROTECTED)
+            # With one of four nodes lost, the loss of the VM's new host would start no failover.
+            await until_status(client, lambda status: "besides a1" in status.vms[0].message)
             await client.wait_vm("web", [WaitCondition.RUNNING])
             assert (await client.vm("web")).node != "a1"
             leases = {node.name: node.lease for node in (await client.ha_status()).nodes}
