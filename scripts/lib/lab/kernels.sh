@@ -51,8 +51,7 @@ add_kernel_files() {
     install scripts/lib/lab/kernel_init "$disk/init"
     mkdir -p "$disk/mnt/shared"
     mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$(layer kernel "$2")/var" "$disk/var.ext4" 8G
-    # /dev/watchdog is a built-in driver that needs a helper program outside. softdog has the next name.
-    sed -i 's,^accelerator = .*,accelerator = "tcg",; s,^#watchdog = .*,watchdog = "/dev/watchdog0",' "$disk/etc/blixard/blixard.toml"
+    sed -i 's,^accelerator = .*,accelerator = "tcg",' "$disk/etc/blixard/blixard.toml"
     rm -f "$disk/etc/tmpfiles.d/kvm.conf"
     shorten_boot "$disk"
 }

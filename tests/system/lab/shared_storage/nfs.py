@@ -53,7 +53,7 @@ def wait(probe: Callable[[], T | None], what: str, holds: Callable[[T], object] 
         TIMEOUT_SECONDS,
         holds=holds,
         ignore=lambda error: isinstance(error, BlixardError | ConnectionError),
-        poll_seconds=2,
+        poll_seconds=3,
     )
 
 
@@ -128,8 +128,8 @@ class NfsCluster:
     def repair(self) -> None:
         """Undo all faults, and wait until both nodes can use all pools."""
         self.lab("heal")
-        if not Host(self.lab, VICTIM).init:
-            self.lab("start", VICTIM)
+        result = self.lab.try_run("start", VICTIM)
+        assert result.returncode == 0 or "is running" in result.stderr, result
         # A host that has booted while it was cut off has no mounts.
         start = "systemctl start remote-fs.target blixardd; echo started"
         wait(lambda: self.run(VICTIM, start), "the victim has booted")

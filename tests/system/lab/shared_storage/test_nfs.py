@@ -16,10 +16,10 @@ from blixard.model.pool import PoolFencing
 from blixard.model.vm import Vm, VmSpec, VmState
 from tests.system.lab.ha.guest import DAY_SECONDS, Line
 from tests.system.lab.shared_storage.nfs import (
+    EXPORT,
     SERVER,
     SURVIVOR,
     VICTIM,
-    EXPORT,
     NfsCluster,
     nfs_cluster,
     wait,
