@@ -124,6 +124,28 @@ def test_a_host_that_loses_only_its_storage_gives_up_its_guest(cluster: NfsClust
     check_disk_after_return(cluster, vm)
 
 
+def test_guests_that_have_lost_their_locks_run_again_after_a_restart(cluster: NfsCluster) -> None:
+    plain, protected = cluster.start_guest("nfs4"), start_protected_guest(cluster)
+
+    def domain_id(vm: Vm) -> str:
+        return cluster.run(VICTIM, f"virsh domid {vm.uuid}")
+
+    old_ids = {vm.uuid: domain_id(vm) for vm in (plain, protected)}
+    clients = f"$(grep -l '^name:.*{VICTIM}' /proc/fs/nfsd/clients/*/info)"
+    cluster.run(SERVER, f"for info in {clients}; do echo expire >${{info%info}}ctl; done")
+
+    def wait_restarted(vm: Vm) -> None:
+        wait(lambda: domain_id(vm) not in {"-", old_ids[vm.uuid]}, "a new QEMU process")
+        counter = cluster.wait_writing(vm, VICTIM)[-1].counter
+        wait(lambda: cluster.lines(vm, VICTIM)[-1].counter > counter + 1, "new writes")
+
+    wait_restarted(protected)
+    wait(lambda: "vm restart" in cluster.client.vm(plain.spec.name).status.message, "the remedy")
+    assert domain_id(plain) == old_ids[plain.uuid]
+    cluster.client.restart_vm(plain.spec.name, force=True)
+    wait_restarted(plain)
+
+
 def test_control_a_false_confirmation_lets_a_stale_write_land(cluster: NfsCluster) -> None:
     vm = start_unprotected_guest(cluster, "nolock")
     cluster.lab("cut", VICTIM)
