@@ -131,7 +131,8 @@ def test_guests_that_have_lost_their_locks_run_again_after_a_restart(cluster: Nf
         return cluster.run(VICTIM, f"virsh domid {vm.uuid}")
 
     old_ids = {vm.uuid: domain_id(vm) for vm in (plain, protected)}
-    clients = f"$(grep -l '^name:.*{VICTIM}' /proc/fs/nfsd/clients/*/info)"
+    # The server can still list a client from an earlier cut, and expiring that client hangs.
+    clients = f"$(grep -lz 'status: confirmed.*name:.*{VICTIM}' /proc/fs/nfsd/clients/*/info)"
     cluster.run(SERVER, f"for info in {clients}; do echo expire >${{info%info}}ctl; done")
 
     def wait_restarted(vm: Vm) -> None:
