@@ -16,10 +16,10 @@ from blixard.model.pool import PoolFencing
 from blixard.model.vm import Vm, VmSpec, VmState
 from tests.system.lab.ha.guest import DAY_SECONDS, Line
 from tests.system.lab.shared_storage.nfs import (
+    EXPORT,
     SERVER,
     SURVIVOR,
     VICTIM,
-    EXPORT,
     NfsCluster,
     nfs_cluster,
     wait,
@@ -122,6 +122,29 @@ def test_a_host_that_loses_only_its_storage_gives_up_its_guest(cluster: NfsClust
     print(f"resets after {resets} s, guest after {seconds_until(first, failed_at):.0f} s")
     assert first.counter >= last.counter, "an acknowledged write is lost"
     check_disk_after_return(cluster, vm)
+
+
+def test_guests_that_have_lost_their_locks_run_again_after_a_restart(cluster: NfsCluster) -> None:
+    plain, protected = cluster.start_guest("nfs4"), start_protected_guest(cluster)
+
+    def domain_id(vm: Vm) -> str:
+        return cluster.run(VICTIM, f"virsh domid {vm.uuid}")
+
+    old_ids = {vm.uuid: domain_id(vm) for vm in (plain, protected)}
+    # The server can still list a client from an earlier cut, and expiring that client hangs.
+    clients = f"$(grep -lz 'status: confirmed.*name:.*{VICTIM}' /proc/fs/nfsd/clients/*/info)"
+    cluster.run(SERVER, f"for info in {clients}; do echo expire >${{info%info}}ctl; done")
+
+    def wait_restarted(vm: Vm) -> None:
+        wait(lambda: domain_id(vm) not in {"-", old_ids[vm.uuid]}, "a new QEMU process")
+        counter = cluster.wait_writing(vm, VICTIM)[-1].counter
+        wait(lambda: cluster.lines(vm, VICTIM)[-1].counter > counter + 1, "new writes")
+
+    wait_restarted(protected)
+    wait(lambda: "vm restart" in cluster.client.vm(plain.spec.name).status.message, "the remedy")
+    assert domain_id(plain) == old_ids[plain.uuid]
+    cluster.client.restart_vm(plain.spec.name, force=True)
+    wait_restarted(plain)
 
 
 def test_control_a_false_confirmation_lets_a_stale_write_land(cluster: NfsCluster) -> None:
