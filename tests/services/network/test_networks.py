@@ -49,7 +49,7 @@ async def test_a_network_is_planned_created_changed_and_deleted(node: InProcessN
     assert not (await put(node, subnet=SUBNET)).changed
 
     assert (await put(node, tenant="acme")).network == replace(
-        created.network, spec=replace(created.network.spec, tenant="acme")
+        created.network, spec=replace(created.network.spec, tenant="acme"), revision=2
     )
     await delete(node)
     again = await put(node, subnet=SUBNET)

@@ -62,7 +62,7 @@ async def test_invalid_rules(empty: InProcessNode) -> None:
         ({"protocol": "icmp", "ports": "8"}, "ports"),
         *(
             ({"protocol": "tcp", "ports": text}, "ports")
-            for text in ("0", "9-8", "1 accept", "1\n")
+            for text in ("0", "9-8", "1 accept", "1\n2")
         ),
         *(({"address": text}, "address") for text in ("10.0.0.1/8", "fe80::1%x accept", "db")),
         ({"label": "role"}, "label"),
