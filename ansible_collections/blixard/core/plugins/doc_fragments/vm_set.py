@@ -417,10 +417,13 @@ options:
         version_added: 0.11.0
       ha: &id037
         description:
-          - High availability. With V(restart), the VM starts from a replica on another node when its
-            host fails. The guest is frozen while its node has no quorum.
-          - V(restart) requires O(vms[].protect), three voters, and a watchdog or a BMC that may cut the
-            power. The task does not wait for the first replica; see M(blixard.core.blixard_ha_info).
+          - High availability. With V(restart), the VM restarts on another node when its host fails or
+            loses the VM's storage.
+          - When its node has no quorum, a replicated guest is frozen. A guest on a shared pool is killed,
+            and its host is reset if the pool is unreachable too.
+          - V(restart) requires replicas (O(vms[].protect)) or a shared pool (O(vms[].pool)), three voters,
+            and a watchdog or a BMC that may cut the power. The task does not wait until the VM is protected;
+            see M(blixard.core.blixard_ha_info).
           - The default for a new VM is V(none).
         type: str
         choices:
