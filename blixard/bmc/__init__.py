@@ -1,5 +1,5 @@
 """Talks to the baseboard management controller (BMC) of a host.
 
-Start with `controller`. Power is read and cut through the standard fence agents (`fence_agents`).
-The agents cannot tell which host a BMC belongs to, so `identity` asks the BMC directly.
+Start with `controller`. `fence_agents` reads and cuts the power, and `identity` asks which host a
+BMC belongs to. Both use `ipmi` for a BMC that is reached over IPMI instead of Redfish.
 """

@@ -1,7 +1,7 @@
-"""Runs the ClusterLabs fence agents, which read their options from standard input.
+"""Reads and cuts a host's power: with the ClusterLabs agent fence_redfish, or through `ipmi`.
 
-An agent has options that run other programs or write files. The options are therefore built here
-from validated settings, and a caller cannot add options.
+The agent reads its options from standard input. Some options run other programs or write files.
+The options are therefore built here from validated settings, and a caller cannot add options.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import tempfile
 from contextlib import ExitStack
 
+from blixard.bmc import ipmi
 from blixard.bmc.login import Finished, Login, run_program
 from blixard.model.replicated.bmc import FenceAgent
 
@@ -27,6 +28,8 @@ async def is_on(login: Login) -> bool:
 
     :raises BlixardError: UNAVAILABLE without a definite answer.
     """
+    if login.settings.agent is FenceAgent.IPMILAN:
+        return await ipmi.is_on(login, STATUS_TIMEOUT_SECONDS)
     finished = await _run(login, "status", STATUS_TIMEOUT_SECONDS)
     answer = _STATUS_ANSWERS.get((finished.code, finished.stdout.strip()))
     if answer is None:
@@ -39,6 +42,9 @@ async def power_off(login: Login) -> None:
 
     :raises BlixardError: UNAVAILABLE if the agent fails.
     """
+    if login.settings.agent is FenceAgent.IPMILAN:
+        await ipmi.power_off(login, STATUS_TIMEOUT_SECONDS, POWER_OFF_WAIT_SECONDS)
+        return
     finished = await _run(login, "off", STATUS_TIMEOUT_SECONDS + POWER_OFF_WAIT_SECONDS)
     if finished.code:
         raise login.error(_describe_failure(finished))
@@ -56,17 +62,12 @@ def agent_input(login: Login, action: str) -> str:
         "username": settings.username,
         "password": login.password,
         "power_timeout": str(POWER_OFF_WAIT_SECONDS),
-    }
-    if settings.agent is FenceAgent.REDFISH:
+        "ip": login.url_host,
         # Without the system's URI, the agent picks the last system that the BMC lists.
-        options |= {"ip": login.url_host, "systems_uri": settings.system_uri}
-        if settings.insecure:  # The agent treats any value of this option as true.
-            options["ssl_insecure"] = "1"
-    else:
-        level = "operator" if action == "off" else "user"
-        options |= {"ip": settings.address, "lanplus": "1", "privlvl": level}
-        if settings.cipher_suite:
-            options["cipher"] = str(settings.cipher_suite)
+        "systems_uri": settings.system_uri,
+    }
+    if settings.insecure:  # The agent treats any value of this option as true.
+        options["ssl_insecure"] = "1"
     return "".join(f'{name}="{value}"\n' for name, value in options.items())
 
 
@@ -82,7 +83,7 @@ async def _run(login: Login, action: str, timeout_seconds: float) -> Finished:
             environment["REQUESTS_CA_BUNDLE"] = file.name  # fence_redfish has no option for a CA
         return await run_program(
             login,
-            [f"fence_{login.settings.agent.value}"],
+            ["fence_redfish"],
             timeout_seconds=timeout_seconds,
             stdin=agent_input(login, action),
             environment=environment,

@@ -13,13 +13,13 @@ from uuid import UUID
 import aiohttp
 import msgspec
 
-from blixard.bmc.login import Login, run_program
+from blixard.bmc import ipmi
+from blixard.bmc.login import Login
 from blixard.model.replicated.bmc import FenceAgent
 
 TIMEOUT_SECONDS = 20.0
 DMI_DIRECTORY = Path("/sys/class/dmi/id")
 _RESPONSE_BYTES_MAX = 1 << 20
-_IPMI_ID = re.compile(r"^\s*(?:System GUID|Product Serial)\s*:(.*)$", re.MULTILINE)
 _PLACEHOLDER = re.compile(
     r"(.)(\1|-)*|0?123456789?0?|none|n/?a|unknown|default string|not .*|to be filled.*"
     r"|.*serial number|03000200-0400-0500-0006-000700080009|00020003-0004-0005-0006-000700080009"
@@ -51,8 +51,9 @@ async def bmc_ids(login: Login) -> tuple[str, ...]:
 
     :raises BlixardError: UNAVAILABLE if the BMC does not respond or rejects the login.
     """
-    read = _redfish_ids if login.settings.agent is FenceAgent.REDFISH else _ipmi_ids
-    return usable_ids(await read(login))
+    if login.settings.agent is FenceAgent.IPMILAN:
+        return usable_ids(await ipmi.read_ids(login, TIMEOUT_SECONDS))
+    return usable_ids(await _redfish_ids(login))
 
 
 def usable_ids(values: Iterable[str]) -> tuple[str, ...]:
@@ -111,25 +112,3 @@ async def _redfish_ids(login: Login) -> list[str]:
     except (aiohttp.ClientError, OSError, ValueError, msgspec.DecodeError) as error:
         raise login.error(str(error)) from error
     return [system.uuid or "", system.serial_number or ""]
-
-
-async def _ipmi_ids(login: Login) -> list[str]:
-    settings = login.settings
-    cipher = ["-C", str(settings.cipher_suite)] if settings.cipher_suite else []
-    ipmitool = [
-        *("ipmitool", "-I", "lanplus", "-H", settings.address, "-p", str(login.port)),
-        *("-U", settings.username, "-E", "-L", "USER", *cipher),
-    ]
-    results = [
-        await run_program(
-            login,
-            [*ipmitool, *command],
-            timeout_seconds=TIMEOUT_SECONDS / 2,
-            environment={"IPMI_PASSWORD": login.password},
-        )
-        for command in (("mc", "guid"), ("fru", "print", "0"))
-    ]
-    # Many BMCs support only one of the two commands.
-    if all(result.code for result in results):
-        raise login.error(results[0].stderr)
-    return [value for result in results for value in _IPMI_ID.findall(result.stdout)]

@@ -57,6 +57,7 @@ async def run_program(
     command: Sequence[str],
     *,
     timeout_seconds: float,
+    timeout_hint: str = "",
     stdin: str = "",
     environment: Mapping[str, str] | None = None,
 ) -> Finished:
@@ -69,7 +70,7 @@ async def run_program(
     """
     name, *arguments = command
     if (program := shutil.which(name, path=PROGRAM_PATH)) is None:
-        raise login.error(f"{name} is not installed: install the fence agents on every voter")
+        raise login.error(f"{name} is not installed: install it on every voter")
     try:
         process = await asyncio.create_subprocess_exec(
             program,
@@ -86,11 +87,12 @@ async def run_program(
         async with asyncio.timeout(timeout_seconds):
             stdout, stderr = await process.communicate(stdin.encode())
     except TimeoutError:
-        raise login.error(f"no response within {timeout_seconds:g} s") from None
+        hint = f": {timeout_hint}" if timeout_hint else ""
+        raise login.error(f"no response within {timeout_seconds:g} s{hint}") from None
     finally:
         if process.returncode is None:
-            # Kill the whole process group. A fence agent may have started ipmitool, which could
-            # otherwise cut the power after this call has failed.
+            # Kill the whole process group, so that no child cuts the power after this call has
+            # failed.
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             await process.wait()

@@ -13,7 +13,7 @@ from blixard.model.replicated.secret import Sealed
 
 
 class FenceAgent(StrEnum):
-    """The fence agents that the daemon may run. The program's name is ``fence_`` plus the value."""
+    """How the daemon controls a host's power: with fence_redfish, or with ipmitool."""
 
     REDFISH = "redfish"
     IPMILAN = "ipmilan"

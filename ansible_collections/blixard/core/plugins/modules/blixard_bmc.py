@@ -27,7 +27,7 @@ options:
     choices: [present, absent]
     default: present
   agent:
-    description: The fence agent, C(fence_redfish) or C(fence_ipmilan).
+    description: How the power is controlled, with C(fence_redfish) or with C(ipmitool).
     type: str
     choices: [redfish, ipmilan]
     default: redfish

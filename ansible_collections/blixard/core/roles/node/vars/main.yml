@@ -10,7 +10,7 @@ blixard_wheelhouse_path: >-
   {{ lookup('ansible.builtin.first_found', [blixard_wheelhouse], skip=true)
      or ['.' | realpath, blixard_wheelhouse] | path_join }}
 
-# From Debian 13 on, each fence agent has its own package.
+# From Debian 13 on, each fence agent has its own package. Versions up to 0.13.0 use fence_ipmilan.
 blixard_fence_packages: >-
   {{ ['fence-agents-redfish', 'fence-agents-ipmilan', 'ipmitool']
      if ansible_facts.distribution == 'Debian' and ansible_facts.distribution_major_version != '12'
