@@ -162,7 +162,7 @@ def claim(claims: Mapping[str, Any], name: str) -> Any:
 def user_of(claims: Mapping[str, Any], *, user_claim: str, groups_claim: str) -> User:
     """Return the user described by the claims, which must already be verified.
 
-    :raises BlixardError: UNAUTHENTICATED if the claims give no usable name.
+    :raises BlixardError: UNAUTHENTICATED if the name or the groups are unusable.
     """
     name, groups = claim(claims, user_claim), claim(claims, groups_claim)
     if not (isinstance(name, str) and name.isprintable() and 0 < len(name) <= USER_NAME_MAX):
@@ -173,7 +173,19 @@ def user_of(claims: Mapping[str, Any], *, user_claim: str, groups_claim: str) ->
     # Reject an unverified email address. Policies and the audit log rely on the user's name, so
     # users must not be able to choose their names freely.
     if user_claim == "email" and claims.get("email_verified") in (False, "false"):
-        raise response_error(f"the identity provider has not verified the address {name}")
+        raise response_error(
+            f"the identity provider has not verified the address {name}: let the provider send "
+            "email_verified as true (in Authentik, with a scope mapping), or set oidc.user_claim "
+            "to another claim"
+        )
+    # OpenID Connect Core, 5.6.2. Entra ID sends this for a user with more than 200 groups.
+    referenced = claims.get("_claim_names")
+    if groups is None and isinstance(referenced, dict) and groups_claim in referenced:
+        raise response_error(
+            f"the identity provider sent only a reference to the claim {groups_claim!r}, probably "
+            f"because {name} is in too many groups: let the provider send only this application's "
+            "groups, or set oidc.groups_claim to a claim with application roles"
+        )
     listed = groups if isinstance(groups, list) else [groups]
     return User(name, frozenset(group for group in listed if isinstance(group, str)))
 

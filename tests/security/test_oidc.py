@@ -101,6 +101,21 @@ def test_groups(claims: dict[str, Any], groups_claim: str, groups: set[str]) -> 
     assert user.groups == groups
 
 
+@pytest.mark.parametrize(
+    ("claims", "remedy"),
+    [
+        ({"email_verified": False}, "scope mapping.*oidc.user_claim"),
+        ({"_claim_names": {"groups": "src1"}}, "too many groups.*oidc.groups_claim"),
+    ],
+    ids=["authentik", "entra"],
+)
+def test_refusal_names_a_remedy_that_works(claims: dict[str, Any], remedy: str) -> None:
+    claims = {"email": "a@example.com", "oid": "1", "roles": ["admins"], **claims}
+    with pytest.raises(BlixardError, match=remedy):
+        oidc.user_of(claims, user_claim="email", groups_claim="groups")
+    assert oidc.user_of(claims, user_claim="oid", groups_claim="roles").groups == {"admins"}
+
+
 @pytest.mark.parametrize("name", [None, "", 7, "a\nb", "a" * 129], ids=repr)
 def test_unusable_name_is_refused(name: Any) -> None:
     with pytest.raises(BlixardError, match="no usable claim"):
