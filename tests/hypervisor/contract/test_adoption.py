@@ -187,6 +187,10 @@ PROBLEMS: dict[str, tuple[Callable[[Path], dict[str, str]], str]] = {
         },
         "",
     ),
+    "an external data file": (
+        lambda root: {"disks": disk_xml(with_external_data(root), format_="qcow2")},
+        "external data file",
+    ),
     "a chain": (lambda root: {"disks": disk_xml(root / "top.qcow2", format_="qcow2")}, ""),
 }
 
@@ -204,6 +208,14 @@ def qemu_img(*arguments: str) -> None:
 
 def overlay(root: Path, name: str, base: str, *options: str) -> None:
     qemu_img("create", "-u", "-f", "qcow2", "-b", base, *options, str(root / name), "1M")
+
+
+def with_external_data(root: Path) -> Path:
+    """Return a disk whose backing file keeps its data in a third file."""
+    options = f"data_file={root}/data.img"
+    qemu_img("create", "-f", "qcow2", "-o", options, str(root / "split.qcow2"), "1M")
+    overlay(root, "on-split.qcow2", "split.qcow2", "-F", "qcow2")
+    return root / "on-split.qcow2"
 
 
 def remove_backing_format(root: Path) -> None:

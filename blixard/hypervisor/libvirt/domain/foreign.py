@@ -19,6 +19,7 @@ from xml.etree.ElementTree import Element
 import libvirt
 from msgspec.structs import replace
 
+from blixard.fileio.qcow2 import EXTERNAL_DATA
 from blixard.foreign_vms import libvirt_domain
 from blixard.foreign_vms.machine import Machine, MachineFile
 from blixard.foreign_vms.text import parse_xml
@@ -214,12 +215,18 @@ def _chain_problem(path: Path, format_: str) -> str:
 
     QEMU would probe the format of a backing file that has no explicit format. That is unsafe,
     because a guest can write a qcow2 header into its raw disk, and the header can name any host
-    file as its backing file.
+    file as its backing file. An external data file can also be any host file, and `check_unchanged`
+    would miss a write to it.
     """
     for _ in range(CHAIN_MAX):
         if not path.is_file():
             return f"its disk {path} {explain_missing(path)}"
         header = read_header(path) if format_ == "qcow2" else None
+        if header is not None and header.incompatible_features & EXTERNAL_DATA:
+            return (
+                f"{path} keeps its data in an external data file: make a standalone disk with "
+                "qemu-img convert, and use that disk in the domain"
+            )
         if header is None or not header.backing_path:
             return ""
         if header.backing_format not in _FORMATS:
