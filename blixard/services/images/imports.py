@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
+from blixard.aiokit.abandonable import run_abandonable
 from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.checksums import ImportOptions
@@ -16,7 +18,7 @@ from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.source import open_beneath
 from blixard.images.remote.urls import have_same_origin, parse_url
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, invalid
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat, SourceFile
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord
@@ -38,6 +40,9 @@ from blixard.services.images.records import (
     matches_checksums,
 )
 from blixard.services.views import records as views
+
+OPEN_SECONDS = 30.0
+"""How long opening a file on the node may take, which includes the time for an automount."""
 
 
 class ImageImportService:
@@ -344,9 +349,21 @@ async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
 
     :raises BlixardError: if the file cannot be opened or is outside the import directories.
     """
-    fd = await in_thread(
-        lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close
-    )
+    # On a hung mount, each attempt would occupy a thread of the shared executor indefinitely.
+    try:
+        async with asyncio.timeout(OPEN_SECONDS):
+            fd = await run_abandonable(
+                lambda: open_beneath(node_ctx.image_ports.import_dirs, path),
+                undo=os.close,
+                name="open an import source",
+            )
+    except TimeoutError:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"cannot open {path!r} within {OPEN_SECONDS:g} s, because its file system does not "
+            "respond: check the mount, or upload the file",
+            field="source",
+        ) from None
     async with closing_in_thread(fd):
         yield fd
 
