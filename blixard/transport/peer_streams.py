@@ -36,7 +36,10 @@ class PeerStream(Protocol):
 
     @property
     def target(self) -> str:
-        """The remote end, for logs and error messages."""
+        """The dialed ``HOST:PORT``, or the node's name if the path layer chooses the address.
+
+        The address book confirms an announced address by comparing it with this value.
+        """
 
     @property
     def is_superseded(self) -> bool:

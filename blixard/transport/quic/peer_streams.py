@@ -56,8 +56,8 @@ class QuicPeerStream:
 
     @property
     def target(self) -> str:
-        """The remote end, for logs and error messages."""
-        return f"{self._connections.target} (QUIC)"
+        """See `PeerStream`."""
+        return self._connections.target
 
     @property
     def is_superseded(self) -> bool:

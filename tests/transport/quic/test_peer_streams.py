@@ -30,6 +30,7 @@ from tests.transport.grpc.peer.test_agent_streams import (
     test_removed_member_receives_no_updates,
 )
 from tests.transport.grpc.peer.test_messages import (
+    test_announced_address_of_a_new_member_is_used,
     test_messages_arrive_intact_and_in_order,
     test_messages_flow_in_both_directions_concurrently,
     test_queue_for_a_member_that_does_not_read_is_bounded,
@@ -54,6 +55,7 @@ from tests.transport.quic.harness import CLIENT, HOST, SERVER
 __all__ = [
     "snapshot",
     "test_agent_receives_the_updates_after_its_index",
+    "test_announced_address_of_a_new_member_is_used",
     "test_cancelled_proposal_does_not_block_the_others",
     "test_concurrent_proposals_are_appended_in_order",
     "test_error_from_a_non_leader_keeps_its_details",

@@ -178,7 +178,7 @@ class Net:
             authority().issue(me),
             incarnation=incarnation,
             address=f"127.0.0.1:{port}",
-            find_address=self.address,
+            find_address=network.addresses.find,
         )
         try:
             yield

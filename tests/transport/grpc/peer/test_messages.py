@@ -69,6 +69,7 @@ async def test_announced_address_of_a_new_member_is_used() -> None:
         await node2.engine.until(lambda: node2.engine.indexes == [1])
         node2.wire.send(1, [append(7)])
         await node1.engine.until(lambda: node1.engine.indexes == [7])
+        assert list(node2.wire.addresses.unregistered_addresses()) == [1]
 
 
 async def test_partition_is_detected_and_the_link_recovers_after_it() -> None:
