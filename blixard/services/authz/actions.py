@@ -343,6 +343,20 @@ def _create_volume_actions(
     yield Action(called, resource_of(body.volume), implied=True)
 
 
+def _change_volume_actions(
+    state: ClusterState, body: c.ChangeVolume, called: str
+) -> Iterator[Action]:
+    """Yield the actions of a resize, or of a move to another pool.
+
+    Only ApplyVolume moves a volume, so a permit for ResizeVolume is not enough for a move. A policy
+    that protects a volume by forbidding ResizeVolume also prevents the move.
+    """
+    resource = resource_of(state.volumes[body.name])
+    yield Action("VolumeService/ResizeVolume", resource)
+    if body.pool is not UNSET:
+        yield Action("VolumeService/ApplyVolume", resource)
+
+
 def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:
     def build(state: ClusterState, body: Any, called: str) -> Iterator[Action]:
         yield Action(method, resource_of(state.volumes[body.name]))
@@ -405,7 +419,7 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     DeleteOldDisk: _delete_old_disk_actions,
     c.RevertVm: _revert_vm_actions,
     c.CreateVolume: _create_volume_actions,
-    c.ChangeVolume: _volume_action_builder("VolumeService/ResizeVolume"),
+    c.ChangeVolume: _change_volume_actions,
     c.DeleteVolume: _volume_action_builder("VolumeService/DeleteVolume"),
     c.PutImage: _put_image_actions,
     c.PlaceImage: _place_image_actions,
