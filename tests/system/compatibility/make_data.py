@@ -1,6 +1,6 @@
 """Creates the data archive of a released version: the files that a stopped node leaves.
 
-    python -m tests.system.compatibility.make_data 0.10.0
+    python -m tests.system.compatibility.make_data 0.13.0
 
 Needs a checkout whose history has that version. The archive also contains the API's replies.
 """
@@ -14,17 +14,25 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+from blixard.client.blocking import Client
+from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ANY_PORT, DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
+from tests.support.security.sign_in import redeem
+from tests.support.waiting import wait_until
+from tests.system.compatibility import timeless
+from tests.system.compatibility.cluster_0_13 import populated_cluster
 from tests.system.compatibility.version import (
     RELEASES,
     ROOT_MARK,
     V0_5,
+    V0_10,
     Release,
     rewrite_paths,
     run_workload,
     run_workload_0_10,
+    run_workload_0_13,
 )
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
@@ -37,12 +45,14 @@ def create_archive(release: Release) -> None:
         old_version = extract_version(release.commit, work / "earlier")
         if release is V0_5:
             daemon = _single_node(old_version, root, work)
-        else:
+        elif release is V0_10:
             daemon = asyncio.run(_replica_node(old_version, root, work))
+        else:
+            daemon = asyncio.run(_surviving_voter(old_version, root, work))
         (work / "token").rename(daemon.data_dir / "token")
         rewrite_paths(daemon.data_dir, str(daemon.root), ROOT_MARK)
         with tarfile.open(release.data, "w:xz") as packed:
-            for folder in ("data", "nas", "qcow2"):
+            for folder in ("data", "nas", "nas.key", "pools", "qcow2"):
                 if (daemon.root / folder).exists():
                     packed.add(daemon.root / folder, folder, filter=_reset_owner)
 
@@ -89,6 +99,43 @@ async def _replica_node(old_version: Path, root: Path, work: Path) -> DaemonProc
     )
     async with cluster:
         await asyncio.to_thread(finish, cluster.daemons["n1"], cluster.daemons["a1"])
+    return cluster.daemons["n1"]
+
+
+async def _surviving_voter(old_version: Path, root: Path, work: Path) -> DaemonProcess:
+    """The last of three voters, with pools and an encrypted store. Node n2 died with armed VMs."""
+
+    def finish(voter: DaemonProcess) -> None:
+        link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
+        (voter.data_dir / "session").write_text(redeem(voter, link)["token"])
+        cluster.daemons["n2"].kill()
+        with Client(voter.endpoint) as client:
+            for name, voters in (("n2", 2), ("n3", 1)):
+                client.set_member_role(name, MemberRole.AGENT)
+                wait_until(
+                    lambda: sum(member.votes for member in client.members().members),
+                    f"{name} has no vote",
+                    holds=lambda count, voters=voters: count == voters,
+                )
+            cluster.daemons["n3"].kill()
+            # Otherwise each test would see the nodes become unreachable, or wait for that.
+            wait_until(
+                lambda: sum(bool(node.silent_since_ms) for node in client.nodes().nodes) == 2
+            )
+        for file, run in (("seen.json", run_workload), ("seen-0.13.json", run_workload_0_13)):
+            (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
+        voter.stop()
+        (voter.data_dir / "permits").unlink()  # a link into the run directory
+        (root / "token").rename(work / "token")
+        for name in ("nas", "nas.key", "pools"):
+            (root / name).rename(voter.root / name)
+        rewrite_paths(voter.data_dir, str(cluster.daemons["n2"].root), ROOT_MARK)
+
+    timeless.backdate(old_version)
+    # The long lease keeps the VMs of n2 from failing over before a test asks for that.
+    settings = SETTINGS | timeless.SETTINGS | {"ha.lease_seconds": "3600"}
+    async with populated_cluster(old_version, root, settings) as cluster:
+        await asyncio.to_thread(finish, cluster.daemons["n1"])
     return cluster.daemons["n1"]
 
 

@@ -25,6 +25,7 @@ from tests.system.compatibility.version import (
     V0_10,
     Release,
     rewrite_paths,
+    run_in_directory,
     run_workload,
 )
 from tests.system.compatibility.work import USER_DATA
@@ -57,6 +58,10 @@ def start_on_release_data(
         boot_record.write_text(json.dumps(boot | {"id": str(uuid4()) if rebooted else boot_id()}))
     if (daemon.root / "nas").exists():
         daemon.settings["backup.stores"] = f"nas={daemon.root}/nas"
+    if (daemon.root / "nas.key").exists():
+        daemon.settings["backup.keys"] = f"nas={daemon.root}/nas.key"
+    if (daemon.root / "pools").exists():
+        daemon.prelude = run_in_directory(daemon.root)
     daemon.start()
     return daemon
 
@@ -72,6 +77,8 @@ def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Rel
         replies["audit"] = [event for event in replies["audit"] if event["method"] != "unread"]
         # replication lag depends on the clock; test_data_0_10 tests the replica
         for vm in replies["vms"]:
+            for key in ("state", "message", "target", "starts", "loss_seconds"):
+                (vm["status"].get("ha") or {}).pop(key, None)  # a forecast, which is not stored
             replication = vm["status"].get("protection") or {}
             for part in (replication, *replication.get("copies", ())):
                 for key in ("age_seconds", "late", "message"):

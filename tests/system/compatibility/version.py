@@ -8,6 +8,8 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support.programs.daemon import AFTER_IMPORTS
+
 
 class Release(NamedTuple):
     """A released version."""
@@ -23,31 +25,50 @@ class Release(NamedTuple):
 
 V0_5 = Release("0.5.0", "ff1f3ae169678a86f93bd8e85b3544772aa553de")
 V0_10 = Release("0.10.0", "3cfcc7683e353ce5e1bf36426630a90d559abd99")
-RELEASES = (V0_5, V0_10)
+V0_13 = Release("0.13.0", "92ac14e89ea5f0d518fdd68cb6b154f2f953e89c")
+RELEASES = (V0_5, V0_10, V0_13)
 COMMIT = V0_5.commit
 ROOT_MARK = "/THE-ROOT"
 """The placeholder in an archive for the directory in which the node ran."""
+PORTABLE_POOLS = "/proc/self/cwd/pools"
+"""The directory of an archive's pools. See `run_in_directory`.
+
+A pool's path is part of the Raft log and of the audit log's hash chain, so it cannot be rewritten.
+"""
 WORK = Path(__file__).with_name("work.py")
+
+
+def run_in_directory(directory: Path) -> str:
+    """Return a daemon's prelude with which `PORTABLE_POOLS` is below `directory`."""
+    return f"{AFTER_IMPORTS}import os; os.chdir({str(directory)!r})"
 
 
 def rewrite_paths(data_dir: Path, old: str, new: str) -> None:
     """Rewrite the absolute paths in the fake hypervisor's files. The node's own data has none."""
-    patterns = ("fake/**/*.json", "vms/*/root.qcow2", "standby/*/disk-*.qcow2")
+    patterns = (
+        "fake/**/*.json",
+        "vms/*/root.qcow2",
+        "standby/*/disk-*.qcow2",
+        "../pools/**/root.qcow2",
+    )
     for path in (path for pattern in patterns for path in data_dir.glob(pattern)):
         path.write_bytes(path.read_bytes().replace(old.encode(), new.encode()))
 
 
 def run_with(program: Path, *command: str, **environment: str) -> str:
     """Run a Python program with another version of the package, and return its output."""
+    # Without cached bytecode, every run would compile the extracted version again.
+    python = {"PYTHONPATH": str(program), "PYTHONDONTWRITEBYTECODE": ""}
     result = subprocess.run(
         [sys.executable, *command],
         cwd=program,
-        env=os.environ | {"PYTHONPATH": str(program)} | environment,
+        env=os.environ | python | environment,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert result.returncode == 0, f"{command} ended with {result.returncode}:\n{result.stderr}"
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, f"{command} ended with {result.returncode}:\n{output}"
     return result.stdout
 
 
@@ -59,3 +80,8 @@ def run_workload(program: Path, *command: str) -> str:
 def run_workload_0_10(program: Path, *command: str) -> str:
     """Run work_0_10.py with the given version's client, and return its output."""
     return run_with(program, str(WORK.with_name("work_0_10.py")), *command)
+
+
+def run_workload_0_13(program: Path, *command: str) -> str:
+    """Run work_0_13.py with the given version's client, and return its output."""
+    return run_with(program, str(WORK.with_name("work_0_13.py")), *command)

@@ -1,0 +1,64 @@
+"""A cluster of version 0.13.0 is upgraded one node at a time, and keeps its high availability."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+
+from blixard.client.blocking import Client
+from blixard.model.vm import VmSpec, WaitCondition
+from tests.support.clusters.daemons import Cluster
+from tests.support.programs.daemon import ROOT, scratch_directory
+from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import is_unavailable, wait_until
+from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks, populated_cluster
+from tests.system.compatibility.test_data import differences
+from tests.system.compatibility.version import V0_13, run_workload_0_13
+from tests.system.compatibility.work_0_13 import HA_VMS, are_protected
+
+pytestmark = [pytest.mark.long, pytest.mark.slow]
+
+OLD_LEVEL = 18
+
+
+def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster) -> None:
+    def look() -> object:
+        return json.loads(run_workload_0_13(old_version, "look", cluster.endpoint("n1")))
+
+    before = look()
+    with Client(cluster.endpoint("n1")) as client:
+        for name in cluster.names:
+            assert client.members().level == OLD_LEVEL
+            daemon = cluster.daemons[name]
+            assert daemon.stop() == 0
+            daemon.program = ROOT
+            daemon.start()
+            wait_until(lambda: are_protected(client), f"HA after {name}", ignore=is_unavailable)
+            client.update_vm(VmSpec(name="app", description=f"{name} is upgraded"))
+            for endpoint in cluster.endpoints.values():
+                with Client(endpoint) as member:
+                    assert member.vm("app").spec.description == f"{name} is upgraded"
+        wait_until(lambda: client.members().level > OLD_LEVEL, "the new feature level")
+        wait_until(lambda: are_protected(client), "HA at the new feature level")
+        assert list(differences(before, look())) == []
+
+        cluster.daemons["n2"].kill()
+        wait_until(
+            lambda: client.ha_status().vms,
+            "the failover",
+            holds=lambda vms: all(vm.node != "n2" for vm in vms),
+            ignore=is_unavailable,
+        )
+        for name in HA_VMS:
+            client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=600.0)
+        check_disks(ha_disks(client, root, cluster.daemons[client.vm("ha-replicated").node]))
+
+
+async def test_vms_fail_over_automatically_after_a_rolling_upgrade(tmp_path: Path) -> None:
+    old_version = extract_version(V0_13.commit, tmp_path / "earlier")
+    with scratch_directory() as root:
+        async with populated_cluster(old_version, root, {}) as cluster:
+            await asyncio.to_thread(upgrade_and_fail_over, old_version, root, cluster)
