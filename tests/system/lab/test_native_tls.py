@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -17,15 +18,23 @@ from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.old_version import install_old_version
 
 OLD, NEW, OTHER_NEW = "node1", "node2", "node3"
-EVENT = "multifd_tls_outgoing_handshake_complete"
+MONITOR_LOG = "/var/log/libvirt/monitor.log"
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 
+def log_monitor(host: Host) -> None:
+    """Make libvirtd log its conversations with QEMU from now on."""
+    host.run("virt-admin", "daemon-log-outputs", f"2:file:{MONITOR_LOG}")
+    host.run("virt-admin", "daemon-log-filters", "2:qemu.qemu_monitor")
+
+
 def multifd_channels(host: Host) -> int:
-    """Return how many multifd connections with TLS the host's QEMU processes have traced."""
-    logs = host.path("/var/log/libvirt/qemu").glob("*.log")
-    return sum(log.read_text().count(f"{EVENT} ioc") for log in logs)
+    """Return the channels of the logged migration; 0 if QEMU has sent nothing over multifd."""
+    log = host.path(MONITOR_LOG).read_text()
+    sent = max(map(int, re.findall(r'"multifd-bytes": *(\d+)', log)))
+    requested = re.findall(r'"migrate-set-parameters".*"multifd-channels": *(\d+)', log)
+    return int(requested[0]) if sent else 0
 
 
 def test_rate_limited_migration_uses_multifd_or_the_tunnel(tmp_path: Path) -> None:
@@ -38,7 +47,7 @@ def test_rate_limited_migration_uses_multifd_or_the_tunnel(tmp_path: Path) -> No
     with lab_environment("multifd", prepare=prepare) as cluster:
         client = cluster.client()
         spec = VmSpec(name="limited", image=IMAGE, memory_mib=MEMORY_MIB)
-        uuid = client.create_vm(spec, power=Power.RUNNING, on_node=OLD).uuid
+        client.create_vm(spec, power=Power.RUNNING, on_node=OLD)
         client.wait_vm(spec.name, [WaitCondition.RUNNING])
         with GuestMonitor(cluster, [spec.name]) as monitor:
             for source, target, path, channels in (
@@ -47,7 +56,7 @@ def test_rate_limited_migration_uses_multifd_or_the_tunnel(tmp_path: Path) -> No
                 (OTHER_NEW, OLD, DataPath.NATIVE, 1),
             ):
                 host = cluster.hosts[source]
-                host.run("virsh", "qemu-monitor-command", "--hmp", uuid, f"trace-event {EVENT} on")
+                log_monitor(host)
                 started = client.migrate_vm(spec.name, target, mib_per_second=100)
                 ended = client.wait_operation(started.id, timeout_seconds=TIMEOUT_S)
                 assert ended.state is OperationState.COMPLETED, ended.message
