@@ -495,6 +495,13 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     forward_beyond_loopback: Annotated[
         bool, _meta("Allow port forwards to VMs on addresses that other hosts can reach.")
     ] = False
+    verify_before_failover: Annotated[
+        bool,
+        _meta(
+            "In a failover to this node, verify all data of the replica before the guest starts, "
+            "instead of afterwards. The outage then grows with the amount of data."
+        ),
+    ] = False
 
 
 class Ha(msgspec.Struct, frozen=True, kw_only=True):
@@ -503,7 +510,7 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
     watchdog: Annotated[
         str,
         _meta(
-            "Watchdog device that resets the host if the guard cannot freeze the armed guests. "
+            "Watchdog device that resets the host if the guard cannot fence the armed guests. "
             "The guard opens the device only once the node has a VM with high availability. "
             "Empty: no watchdog; high availability then needs a BMC that may power off the host.",
             form="path?",

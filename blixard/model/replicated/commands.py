@@ -35,6 +35,8 @@ from blixard.model.platform import Platform
 from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
+from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -49,6 +51,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
+from blixard.model.verification import ReportVerification
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
@@ -178,6 +181,8 @@ NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18
 """Feature level that adds security groups."""
+AUDIT_OWNERS_LEVEL = 19
+"""Feature level from which audit records name the tenant of a network, a pool or an old disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19
@@ -791,6 +796,10 @@ Body = (
     | SetImageRules
     | NoteSilence
     | ReportClock
+    | ReportHealth
+    | BeginHandover
+    | ConfirmHandover
+    | CancelHandover
     | PutPlatform
     | GiveAddresses
     | BeginMigration
@@ -813,6 +822,7 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ReportVerification
     | ha.RenewLease
     | ha.ArmVms
     | ha.DisarmVms

@@ -18,6 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 
@@ -137,16 +138,26 @@ def placement_objections(
 
     Insufficient capacity is a hard objection only if the operator has configured capacity limits.
     """
-    for why in (cordon_message(state, node), unreachable_reason(state, node)):
+    yield from constraint_objections(state, vm, node, migrating_vms)
+    if why := capacity.capacity_blocker(state, node, vm):
+        enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
+        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
+
+
+def constraint_objections(
+    state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
+) -> Iterator[Objection]:
+    """Yield the objections to a node that do not concern its capacity."""
+    for why in (
+        cordon_message(state, node),
+        unreachable_reason(state, node) or unhealthy_reason(state, node),
+    ):
         if why:
             yield Objection(why, "on_node")
     if why := missing_labels_error(state, vm, node):
         yield Objection(why, "spec.placement.node_labels", is_hard=False)
     if why := affinity.affinity_blocker(state, vm, node, migrating_vms):
         yield Objection(why, "spec.placement", is_hard=False)
-    if why := capacity.capacity_blocker(state, node, vm):
-        enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
-        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
 
 
 def check_new_vm(

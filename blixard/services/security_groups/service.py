@@ -92,12 +92,9 @@ async def _change(
 def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> SecurityGroupSpec:
     """Return the old definition with the requested fields, in its canonical form."""
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
-    spec = replace(old, **given)
-    return replace(
-        spec,
-        ingress=normalize_rules(spec.ingress, "spec.ingress"),
-        egress=normalize_rules(spec.egress, "spec.egress"),
-    )
+    for direction in given.keys() & {"ingress", "egress"}:
+        given[direction] = normalize_rules(given[direction], f"spec.{direction}")
+    return replace(old, **given)
 
 
 def _require(state: ClusterState, name: str) -> SecurityGroupRecord:
@@ -113,7 +110,12 @@ def _vm_counts(state: ClusterState) -> Counter[str]:
 
 
 def _view(record: SecurityGroupRecord, vm_counts: Counter[str]) -> SecurityGroup:
-    return SecurityGroup(spec=record.spec, tenant=record.tenant, vms=vm_counts[record.spec.name])
+    return SecurityGroup(
+        spec=record.spec,
+        tenant=record.tenant,
+        vms=vm_counts[record.spec.name],
+        revision=record.revision,
+    )
 
 
 def _diff(old: SecurityGroupSpec | None, new: SecurityGroupSpec | None) -> bytes:

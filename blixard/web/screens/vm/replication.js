@@ -36,7 +36,7 @@ function settingsOf({ protect, ha = "none", max_loss_seconds = 0 }) {
 }
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props */
-function ReplicationDialog({ vm: { spec }, onClose }) {
+function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   const before = settingsOf(spec);
   const [copies, setCopies] = useState(before.protect.copies || 1);
   const [interval, setIntervalSeconds] = useState(/** @type {number | null} */ (before.protect.every_seconds));
@@ -56,6 +56,7 @@ function ReplicationDialog({ vm: { spec }, onClose }) {
       danger=${copies === 0}
       method="VmService/ApplyVm"
       request=${updateRequest(spec.name ?? "", before, wanted)}
+      base=${{ spec, revision }}
       dryRun
       summary=${copies === 0 && before.protect.copies > 0 && "The existing replicas are deleted."}
       success="Updated the replication of ${spec.name}"
@@ -131,16 +132,19 @@ const COLUMNS = [
   { id: "size", label: "Size", align: "end", wide: true, cell: ({ size_bytes }) => bytes(size_bytes) },
 ];
 
-/** @param {{ha: Schema<"VmHa"> | null | undefined}} props */
-function HighAvailability({ ha }) {
+/** @param {{ha: Schema<"VmHa"> | null | undefined, shared?: boolean}} props */
+function HighAvailability({ ha, shared = false }) {
   if (!ha)
     return html`<p class="muted">Off. If the host fails, the VM stays down until the host returns or an administrator fails the VM over.</p>`;
   const items = [
     ["State", html`<${State} value=${ha.state} />`],
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
-    ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
-    ["Allowed lag", duration(ha.max_loss_seconds)],
+    ha.target && !shared && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
+    ha.failover_seconds > 0 && ["Would take", `About ${duration(ha.failover_seconds)}`],
+    ha.delay_reason && ["Delay", ha.delay_reason],
+    !shared && ["Allowed lag", duration(ha.max_loss_seconds)],
+    ["Without a quorum", shared ? "An armed guest is killed, and its host may be reset" : "An armed guest is frozen"],
   ];
   return html`<${Facts} items=${items} />`;
 }
@@ -151,6 +155,16 @@ export function Replication({ vm, row, allows }) {
   const configure = (/** @type {string} */ label) =>
     allows("VmService/UpdateVm") &&
     html`<${Button} icon="edit" onClick=${() => openDialog(ReplicationDialog, { vm })}>${label}<//>`;
+  if (row.on_shared_pool) {
+    return html`
+      <${Card}>
+        <${Empty} icon="replica" title="${row.name} needs no replica">
+          The VM is on the shared pool ${vm.status.pool}, so it can fail over to another host of that pool.
+        <//>
+      <//>
+      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} shared /><//>
+    `;
+  }
   if (copies === 0) {
     return html`
       <${Card}>
@@ -170,6 +184,7 @@ export function Replication({ vm, row, allows }) {
     <${Card} title="Replicas" subtitle="${count(copies, "replica")}, updated every ${duration(every_seconds)}" actions=${actions} flush>
       <${Table} label="Replicas" columns=${COLUMNS} rows=${protection?.copies ?? []} empty=${protection?.message || "No host has been chosen yet."} />
     <//>
+    ${protection?.verification && html`<${Card} title="Verification"><p class="vm-text">${protection.verification.message}</p><//>`}
     <${Card} title="High availability"><${HighAvailability} ha=${ha} /><//>
   `;
 }

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_recover
-short_description: Fail over a VM from a failed Blixard node to a replica
+short_description: Fail over a VM from a failed Blixard node to another node
 version_added: "0.10.0"
 description:
-  - Fails a VM over to a node that has a replica, if the VM's host is powered off or has lost the
-    VM's disk.
+  - Fails a VM over to a node that has a replica or the VM's shared pool, if the VM's host is
+    powered off, has lost the VM's storage, or cannot start the VM.
   - Writes made after the last replica update are not in the replica. Disks that remain on the old
     host are kept until you delete them with M(blixard.core.blixard_old_disk).
   - A VM that was stopped stays stopped.
+  - The replica's data is normally verified after the guest has started. M(blixard.core.blixard_vm_info)
+    returns the result in C(status.protection.verification).
 options:
   name:
     description: Name of the VM. Either this or O(all) is required.
