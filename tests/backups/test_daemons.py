@@ -126,7 +126,7 @@ async def test_backup_commands_work_end_to_end(
     assert "its image are missing or damaged" in await run("vm backup list web1 --store local")
     assert "damaged backups: 2" in await run("vm backup stores --node node1")
     status = await run(f"--endpoint unix://{root}/node1/api.sock status")
-    assert re.search(r"damaged backups +2: blixard vm backup list", status)
+    assert re.search(r"damaged backups: 2\s+-> list them with 'blixard vm backup list", status)
 
 
 KILLED_AT = """

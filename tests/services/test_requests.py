@@ -560,6 +560,7 @@ async def test_node_that_is_not_ready_gives_the_reason(empty: InProcessNode) -> 
         if (
             has_permission(Role.ADMIN, Permission(method.permission))
             and method.name != "HealthCheck"
+            and method.service != "ProblemService"  # diagnoses a node that is not ready
         ):
             with pytest.raises(BlixardError, match="recovering") as caught:
                 await perform(empty, method.key, method.request())
