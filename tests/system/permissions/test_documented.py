@@ -259,6 +259,20 @@ PROMISES = {
     "tamper detection is explained": "services/audit/test_audit.py"
     "::test_tampering_is_reported_by_the_api",
     "[decision 7]": "services/audit/test_audit.py::test_tampering_is_reported_by_the_api",
+    "If teams share a token": "collection/modules/test_tenants.py"
+    "::test_a_teardown_spares_another_tenant",
+    "The API's field `tenant`": "services/access/test_ownership.py"
+    "::test_only_the_owner_changes_and_deletes",
+    "| VM, volume, security group,": "services/access/test_ownership.py"
+    "::test_only_the_owner_changes_and_deletes",
+    "| image, network, pool |": "services/access/test_ownership.py"
+    "::test_only_the_owner_changes_and_deletes",
+    "A deletion with `tenant`": "services/access/test_ownership.py"
+    "::test_a_tenant_does_not_delete_a_network_of_all_tenants",
+    "`blixard_token` does not revoke": "collection/modules/test_tenants.py"
+    "::test_a_token_of_another_tenant_is_not_revoked",
+    "Moving a volume to another pool": "services/pools/test_authorization.py"
+    "::test_a_move_needs_more_than_the_permission_to_resize",
 }
 COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/test_vm.py"
 
