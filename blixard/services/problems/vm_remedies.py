@@ -84,7 +84,7 @@ def for_protection(facts: Facts, vm: VmRecord) -> str:
         needed.update(voter.name for voter in state.voters())
     if lost := [node for node in needed if unreachable_since(state, node)]:
         return facts.privileged(f"bring back {join_names(lost)}")
-    return f"protection resumes by itself once the cause is gone: {show}"
+    return f"protection resumes automatically once the cause is gone: {show}"
 
 
 def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str:

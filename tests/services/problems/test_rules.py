@@ -161,7 +161,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),
     ("ha_vm_down", "vm/web", "vm start web", [FAILED]),
     ("ha_vm_unprotected", "vm/web", "bring back n3", [lose("n3"), DISARMED]),
-    ("ha_vm_unprotected", "vm/web", "resumes by itself", [NO_REPLICA, DISARMED]),
+    ("ha_vm_unprotected", "vm/web", "resumes automatically", [NO_REPLICA, DISARMED]),
     ("ha_vm_unprotected", "vm/web", "wait for the verification", [verification(), DISARMED]),
     ("vm_disk_damaged", "vm/web", "accept the damage", [CORRUPT]),
     ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), CORRUPT]),
