@@ -168,6 +168,17 @@ async def test_zero_downtime_limit_delays_the_switchover(pair: HostPair):
         assert await sending
 
 
+async def test_limits_can_change_while_the_migration_is_prepared(pair: HostPair):
+    domain = await running(pair.source)
+    layout, sockets = await pair.receive(pair.on_target(domain))
+    backend, held = pair.source.backend, MigrationLimits(downtime_ms=0)
+    sent, _ = await asyncio.gather(
+        backend.send(domain.uuid, layout, sockets, limits=held, on_progress=lambda progress: None),
+        backend.set_migration_limits(domain.uuid, MigrationLimits()),
+    )
+    assert sent
+
+
 async def test_source_keeps_the_guest_if_the_final_reply_is_lost(pair: HostPair):
     domain = await running(pair.source)
     pair.drop_final_reply()

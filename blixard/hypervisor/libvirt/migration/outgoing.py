@@ -51,6 +51,8 @@ class OutgoingMigrations:
         self._client = client
         self._exports = exports
         self._outgoing: dict[str, LiveSender | OfflineSender] = {}
+        # The limits can change while a migration is being prepared and has no sender yet.
+        self._limits: dict[str, MigrationLimits] = {}
 
     async def send(
         self,
@@ -63,25 +65,39 @@ class OutgoingMigrations:
         native: NativeEndpoint | None = None,
         on_left: Callable[[], None] = lambda: None,
     ) -> bool:
-        check_uuid(uuid)
+        self._limits[check_uuid(uuid)] = limits
+
+        def current_limits() -> MigrationLimits:
+            return self._limits.get(uuid, limits)
 
         async def send_locked() -> bool:
             await self._check_responsive(uuid)
             await self._exports.before_disk_change(uuid, "the domain is migrating to another host")
             if layout.live:
                 return await self._send_live(
-                    uuid, layout, sockets, limits, on_progress, native=native, on_left=on_left
+                    uuid,
+                    layout,
+                    sockets,
+                    current_limits,
+                    on_progress,
+                    native=native,
+                    on_left=on_left,
                 )
             # Always close the sender. If collecting the files fails, the sender never runs, and a
             # concurrent abort would wait for the sender forever.
-            with closing(OfflineSender(limits, on_progress)) as offline_sender:
+            with closing(OfflineSender(current_limits(), on_progress)) as offline_sender:
                 files = self._send_files(uuid, layout, sockets, offline_sender)
                 return await self._track_outgoing(uuid, offline_sender, files)
 
-        return await self._client.serial.run(uuid, send_locked(), cancellable=True)
+        try:
+            return await self._client.serial.run(uuid, send_locked(), cancellable=True)
+        finally:
+            self._limits.pop(uuid, None)
 
     async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
-        if (sender := self._outgoing.get(check_uuid(uuid))) is not None:
+        if check_uuid(uuid) in self._limits:
+            self._limits[uuid] = limits
+        if (sender := self._outgoing.get(uuid)) is not None:
             await sender.set_migration_limits(limits)
 
     async def abort_migration(self, uuid: str) -> bool:
@@ -123,7 +139,7 @@ class OutgoingMigrations:
         uuid: str,
         layout: TargetLayout,
         sockets: MigrationSockets,
-        limits: MigrationLimits,
+        current_limits: Callable[[], MigrationLimits],
         on_progress: Callable[[MigrationProgress], None],
         *,
         native: NativeEndpoint | None,
@@ -140,7 +156,7 @@ class OutgoingMigrations:
             files = await self._call("list the volumes", uuid, offline_files.read_only_volumes)
         progress = _CombinedProgress(on_progress)
         if files or notes:
-            offline_sender = OfflineSender(limits, progress.on_files)
+            offline_sender = OfflineSender(current_limits(), progress.on_files)
             transfer = offline_sender.run(sockets.files, files, notes, _do_nothing)
             if not await self._track_outgoing(uuid, offline_sender, transfer):
                 return False
@@ -167,7 +183,7 @@ class OutgoingMigrations:
                 native=native,
                 disks_sent=with_snapshots and offline_files.ROOT_FILE in files,
             ),
-            limits,
+            current_limits(),
             progress.on_guest,
             workload=workload,
             on_switchover=partial(console_history.send, Path(log), sockets),
