@@ -93,7 +93,7 @@ class PoolAccess:
 
     async def examine(self, pool: PoolRecord, key: str, work: Callable[[], T]) -> T:
         """Like `call`, but do not await a call on an earlier mount, which may hang forever."""
-        return await self.call(pool, f"{key} {self._mount_ids.get(pool.id)}", work)
+        return await self.call(pool, self._key_on_mount(pool, key), work)
 
     async def notice_remount(self, pool: PoolRecord) -> None:
         """Check whether the pool was mounted again, for `examine`."""
@@ -103,7 +103,11 @@ class PoolAccess:
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
         measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
-        return await self.examine(pool, f"probe {token}", partial(measure, shared=pool.spec.shared))
+        work, key = partial(measure, shared=pool.spec.shared), f"probe {token}"
+        if (pool.id, self._key_on_mount(pool, key)) in self._calls:
+            # The outstanding probe may have seen a mount that has gone since.
+            await self.examine(pool, key, work)
+        return await self.examine(pool, key, work)
 
     async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
         """Return the mount that holds a directory of the pool. Raises like `call`."""
@@ -178,6 +182,9 @@ class PoolAccess:
         if reason := await self.blocker(names):
             raise BlixardError(Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS)
         return [paths.layout(name) for name in names]
+
+    def _key_on_mount(self, pool: PoolRecord, key: str) -> str:
+        return f"{key} {self._mount_ids.get(pool.id)}"
 
     def _forget(self, key: tuple[str, str], task: asyncio.Task[Any]) -> None:
         del self._calls[key]
