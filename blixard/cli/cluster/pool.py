@@ -117,7 +117,9 @@ async def delete(session: Session, name: Name) -> None:
 
 @command("pool show")
 async def show(session: Session, name: Name) -> None:
-    """Show a storage pool, with its state, its mount and its fencing on each node.
+    """Show a storage pool and its state on each node.
+
+    For a shared pool, the state includes the mount and whether fencing works.
 
     Examples:
         blixard pool show nas
