@@ -192,7 +192,7 @@ async def test_unmounted_store_is_not_recreated(node: InProcessNode) -> None:
         store.mkdir(exist_ok=True)
         assert not list(store.iterdir())
     stores = await node.call("VmService/ListVmBackupStores", r.ListVmBackupStoresRequest())
-    assert stores.stores[0].problem == error.message
+    assert f"on node n1, {stores.stores[0].problem}" == error.message
     for name in ("other", str(store), "../backups"):
         assert (await expect_error(back_up(node, store=name))).code is Code.NOT_FOUND
 

@@ -33,8 +33,8 @@ def test_the_overview_follows_the_cluster(page: Page, cluster: WebCluster) -> No
     navigate(page, "/")
     cluster.client.cordon_node("n3", reason="new fans")
     try:
-        finding = page.get_by_role("listitem").filter(has_text="Host n3 is cordoned")
-        expect(finding).to_contain_text("new fans")
+        finding = page.get_by_role("listitem").filter(has_text="Node n3 is cordoned, and accepts")
+        expect(finding).to_contain_text("New fans")
         expect(row(page, "Hosts", "n3")).to_contain_text("Cordoned")
     finally:
         cluster.client.uncordon_node("n3")
