@@ -13,6 +13,15 @@ from tests.web.conftest import Ui
 
 pytestmark = pytest.mark.slow
 
+# The timer is recognized by its length, OTHER_TABS_WAIT_MS.
+HOLD_WAIT_FOR_OTHER_TABS = """{
+  const schedule = setTimeout;
+  window.setTimeout = (action, ms) => {
+    if (ms !== 200 || window.endWait) return schedule(action, ms);
+    window.endWait = action;
+  };
+}"""
+
 
 def paste_token(page: Page, token: str) -> None:
     page.get_by_label("API token").fill(token)
@@ -41,6 +50,19 @@ def test_tabs_share_a_session_from_sign_in_to_sign_out(ui: Ui, cluster: WebClust
     for page in (first, second):
         expect(page.get_by_text("You are signed out")).to_be_visible()
         assert stored_token(page) is None
+
+
+def test_sign_out_keeps_its_notice_when_the_wait_for_other_tabs_ends(
+    ui: Ui, cluster: WebCluster
+) -> None:
+    visit = ui.visit()
+    visit.open_loaded("/operations", token=cluster.tokens["viewer"])
+    visit.context.add_init_script(HOLD_WAIT_FOR_OTHER_TABS)
+    page = visit.open("/nowhere")
+    choose(page, "Account: viewer", "Sign out")
+    expect(page.get_by_text("You are signed out")).to_be_visible()
+    page.evaluate("() => { endWait(); return new Promise(requestAnimationFrame); }")
+    assert page.get_by_text("You are signed out").is_visible()
 
 
 def test_a_revoked_token_ends_the_session_and_keeps_the_address(

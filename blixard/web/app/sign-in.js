@@ -178,5 +178,6 @@ export async function startSession() {
   if (token.value) return resume(token.value);
   tabs.postMessage({ type: "request" });
   await sleep(OTHER_TABS_WAIT_MS);
-  if (!token.value) end();
+  // A session that began and ended during the wait keeps its notice.
+  if (!token.value && session.value.status === "starting") end();
 }
