@@ -136,12 +136,15 @@ async def test_learner_renews_its_certificate_and_gets_the_ca_key_on_promotion(
     assert await asyncio.to_thread(second.stop) == 0
     second.settings["tls.extra_names"] = "n2.example.org"
     await asyncio.to_thread(second.start)
-    await asyncio.to_thread(second.wait_event, "renewed the node's certificate")
     address, _, port = second.ready["https"].rpartition(":")
-    shown = await asyncio.to_thread(ssl.get_server_certificate, (address, int(port)))
-    assert x509.DNSName("n2.example.org") in names_of(
-        x509.load_pem_x509_certificate(shown.encode())
-    )
+
+    async def serves_new_name() -> bool:
+        shown = await asyncio.to_thread(ssl.get_server_certificate, (address, int(port)))
+        certificate = x509.load_pem_x509_certificate(shown.encode())
+        return x509.DNSName("n2.example.org") in names_of(certificate)
+
+    # The log does not identify this renewal: a change of the host's addresses also causes one.
+    await until(serves_new_name)
 
     await asyncio.to_thread(blixard, first, "cluster", "promote", "n2")
 
