@@ -63,15 +63,21 @@ stop_daemon() {
 }
 
 # kvm_works: succeeds if a guest actually runs under KVM. /dev/kvm can exist, open and create a vCPU that never
-# runs, so boot a single sector that writes a byte to QEMU's debug exit device:
-# mov al,0x10; out 0xf4,al; hlt. QEMU exits with (0x10 << 1) | 1.
+# runs, so boot a single sector that writes a byte to QEMU's debug exit device. QEMU exits with (0x10 << 1) | 1.
+# A KVM without hardware support emulates real mode, but fails at a boot loader's iret in protected mode.
 kvm_works() {
     local sector status=0
     [ -e /dev/kvm ] || return 1
     sector=$(mktemp)
     {
-        printf '\xb0\x10\xe6\xf4\xf4'
-        head -c 505 /dev/zero
+        printf '\xfa\x31\xc0\x8e\xd8\x8e\xd0\xbc\x00\x7c' # cli; ax = ds = ss = 0; sp = 0x7c00
+        printf '\x0f\x01\x16\x23\x7c\x40\x0f\x01\xf0'     # lgdt [0x7c23]; inc ax; lmsw ax
+        printf '\xea\x18\x7c\x08\x00'                     # jmp 8:next
+        printf '\x9c\x0e\x68\x1e\x7c\xcf'                 # pushf; push cs; push next; iret
+        printf '\xb0\x10\xe6\xf4\xf4'                     # mov al,0x10; out 0xf4,al; hlt
+        printf '\x0f\x00\x23\x7c\x00\x00\x00\x00'         # the GDT's limit and base, in its unused first entry
+        printf '\xff\xff\x00\x00\x00\x9a\x00\x00'         # a 16-bit code segment
+        head -c 459 /dev/zero
         printf '\x55\xaa'
     } >"$sector"
     as_root timeout -s KILL 3 qemu-system-x86_64 -accel kvm -m 16 -display none -nodefaults \
