@@ -7,6 +7,7 @@ readonly NEVER_RETRIED='^tests/(consensus|system/(sim|linearizable|conformance))
 
 LEG_STATUS=0
 PYTEST_OPTIONS=() # for every suite and retry
+PYTEST_WRAPPER=() # the command through which a suite starts pytest
 LEGS=()  # "RESULT SECONDS CPU-SECONDS NAME" of each leg that ran
 FLAKY=() # the tests that passed only when they were retried
 
@@ -40,7 +41,7 @@ suite() {
     local venv=$1 cache=$PWD/.cache/pytest/$2 status=0
     shift 2
     rm -rf "$cache"
-    "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" "$@" || status=$?
+    "${PYTEST_WRAPPER[@]}" "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" "$@" || status=$?
     if [ "$status" -eq 5 ] && [ -n "$SELECTED" ]; then status=0; fi
     echo "$status" >"$cache.status"
     return "$status"
