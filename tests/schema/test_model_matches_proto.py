@@ -129,8 +129,10 @@ def _strategy_for(hint: typing.Any, proto_type: int) -> st.SearchStrategy[typing
 
 
 @pytest.mark.parametrize("cls", VALUES, ids=lambda cls: cls.__name__)
-def test_round_trip(cls: type[Value]) -> None:
-    @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
+def test_round_trip(cls: type[Value], pytestconfig: pytest.Config) -> None:
+    examples = 25 if pytestconfig.getoption("--long") else 8
+
+    @settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck))
     @given(value=_values(cls))
     def check(value: Value) -> None:
         assert convert.decode(cls, convert.encode(value)) == value

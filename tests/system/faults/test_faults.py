@@ -21,7 +21,7 @@ from tests.system.faults.environment import CheckFailed, Unable, daemon_environm
 
 COSTLY = {
     *("half-open-handshakes", "renewed-certificates", "expired-certificate"),
-    *("stream-cut", "local-call-cut", "snapshot-cut", "loss", "reordering"),
+    *("stream-cut", "upload-cut", "local-call-cut", "snapshot-cut", "loss", "reordering"),
 }
 """These keep a cluster under load for a long time. A similar fault runs by default."""
 

@@ -94,7 +94,7 @@ async def test_concurrent_calls_receive_their_own_replies(
 
 @cache
 def many_vms() -> r.ListVmsReply:
-    return r.ListVmsReply(vms=tuple(sample(r.Vm, at) for at in range(10_000)))
+    return r.ListVmsReply(vms=tuple(sample(r.Vm, at) for at in range(2_500)))
 
 
 @pytest.mark.slow

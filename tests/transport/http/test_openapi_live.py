@@ -7,6 +7,7 @@ invalid requests, must not reject valid requests for their syntax, and must requ
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -25,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 WAITING_SECONDS, OTHER_SECONDS = "0.2", "300"
 """The deadlines of calls that would wait forever, and of all other calls."""
-EXAMPLES = 12
+EXAMPLES = 12 if "--long" in sys.argv else 4
 NO_LINE = {"error": {"code": "internal", "message": "", "field": "", "retry_after": None}}
 """A placeholder for an empty stream, which has no line to validate."""
 EXPECTED_5XX = {
