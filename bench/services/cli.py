@@ -24,7 +24,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.vm import VmSpec
 from tests.support.programs.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
 
-CPU_SECONDS_MAX = 0.3
+CPU_SECONDS_MAX = 0.5
 VMS = 10
 _BLIXARD = (sys.executable, "-m", "blixard.cli")
 _VIRSH_LIST = ("virsh", "--readonly", "--connect", "qemu:///system", "list", "--all")

@@ -13,7 +13,6 @@ from typer.core import TyperGroup
 from blixard.cli import tree
 from blixard.cli.base import global_options
 from blixard.cli.base.help import HelpPage, build_page, parameter_sections, summary, write_page
-from blixard.cli.base.plain_values import skip_conversion
 
 
 class _Subcommands(Mapping[str, Any]):
@@ -96,7 +95,6 @@ def load_root() -> LazyGroup:
     root = typer.main.get_command(app)
     assert isinstance(root, LazyGroup)
     root.declare(tree.ROOT, "")
-    skip_conversion(root)
     return root
 
 
@@ -104,12 +102,10 @@ def _load(entry: tree.Command | tree.Group, path: str) -> Any:
     if isinstance(entry, tree.Group):
         group = LazyGroup(name=entry.name, rich_markup_mode=None)
         group.declare(entry, f"{path} ")
-        skip_conversion(group)
         return group
     from blixard.cli.base.options import build_command  # noqa: PLC0415 - not needed for --help
 
     import_module(f"blixard.cli.{entry.module}")
     command = build_command(path)
     command.aliases = tree.aliases(path)
-    skip_conversion(command)
     return command

@@ -16,14 +16,12 @@ print(*sys.modules, file=sys.stderr)
 sys.exit(code)
 """
 SLOW = {
-    "aiohttp",
     "aioquic",
     "blixard.daemon",
     "blixard.state",
     "cryptography",
     "grpc",
     "paramiko",
-    "pydantic",
     "rich",
     "structlog",
     "yaml",
@@ -48,7 +46,9 @@ def command_modules(group: tree.Group = tree.ROOT) -> set[str]:
 
 
 def test_help_imports_no_command_and_no_client() -> None:
-    unwanted = SLOW | command_modules() | {"asyncio", "blixard.client", "google.protobuf"}
+    unwanted = (
+        SLOW | command_modules() | {"aiohttp", "asyncio", "blixard.client", "google.protobuf"}
+    )
     assert imported_by("--help") & unwanted == set()
 
 

@@ -6,15 +6,11 @@ import os
 from collections.abc import Callable
 
 from blixard.cli.base import preload
-from blixard.cli.base.local_reads import LocalReads
 from blixard.cli.base.settings import Settings
 from blixard.client import address
 from blixard.client.aio import AsyncClient
 from blixard.client.calls.base import log_warning
-from blixard.client.connect import open_wire
 from blixard.client.retry import RetryPolicy
-from blixard.model.syntax import validate
-from blixard.transport.endpoint import Endpoint
 
 CALL_SECONDS = 120.0
 
@@ -37,17 +33,8 @@ def open_client(
         caller=os.environ.get("BLIXARD_CALLER", ""),
         cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
     )
-    first, *others = addresses = address.parse_all(endpoint)
-
-    def open_http() -> Endpoint:
-        preload.aiohttp()
-        return open_wire(first, credentials)
-
-    local_reads = None
-    if first.scheme == "unix" and not others:
-        validate.caller(credentials.caller)
-        local_reads = LocalReads(first.path, credentials.caller, open_http)
-    elif any(entry.scheme not in {"grpc", "grpc+unix", "quic"} for entry in addresses):
+    addresses = address.parse_all(endpoint)
+    if any(entry.scheme not in {"grpc", "grpc+unix", "quic"} for entry in addresses):
         preload.aiohttp()
     return AsyncClient(
         endpoint,
@@ -58,6 +45,5 @@ def open_client(
         timeout=timeout,
         retry=RetryPolicy(attempts=attempts),
         members=False,  # the process exits too soon to use discovered members
-        wire=local_reads,
         on_warning=on_warning,
     )
