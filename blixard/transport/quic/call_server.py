@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from blixard.aiokit.tasks import spawn
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema import convert
@@ -37,7 +38,6 @@ from blixard.transport.quic.alpn_protocols import ALPNS
 from blixard.transport.quic.framed_stream import FramedStream
 from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.quic.ports import Connection, Reader, Stream
-from blixard.transport.quic.task_pool import Job, TaskPool
 
 TRANSPORT_NAME = "quic"
 T = TypeVar("T")
@@ -72,7 +72,7 @@ class CallServer:
         self._admit = admit
         self._observer = observer
         self._limits = limits or Limits()
-        self._task_pool = TaskPool(_log_failure)
+        self._calls: set[asyncio.Task[None]] = set()
         self._budgets: WeakValueDictionary[int, MemoryBudget] = WeakValueDictionary()
 
     def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
@@ -82,11 +82,13 @@ class CallServer:
 
         def on_stream(stream: Stream) -> Reader:
             # The call starts when the stream opens, and is cancelled if the stream breaks.
-            call: Job
+            call: asyncio.Task[None]
             parser = FrameParser(self._limits.max_request_bytes, versioned=True)
             framed = FramedStream(parser, lambda _: call.cancel(), budget)
             framed.stream = stream
-            call = self._task_pool.submit(self._serve(framed, identify, alpn))
+            call = spawn(self._serve(framed, identify, alpn), name="call", on_failure=_log_failure)
+            self._calls.add(call)
+            call.add_done_callback(self._calls.discard)
             return framed
 
         return on_stream
@@ -101,7 +103,8 @@ class CallServer:
 
     async def wait_idle(self) -> None:
         """Wait until no call is in progress."""
-        await self._task_pool.wait_idle()
+        while self._calls:
+            await asyncio.wait(self._calls)
 
     async def _serve(self, framed: FramedStream, identify: Identify, alpn: str) -> None:
         """Serve one call, from its head to the end of its response."""

@@ -1,8 +1,7 @@
 """Extends aioquic's connection with the features for which aioquic has no public API.
 
-Only this module and its base classes (`blixard.transport.quic.engine.delayed_ack`,
-`blixard.transport.quic.engine.short_streams` and `blixard.transport.quic.engine.bulk`) use
-aioquic's internals. aioquic is pinned to one minor version for that reason.
+This module and its base class (`blixard.transport.quic.engine.bulk`) override aioquic's internals.
+aioquic is pinned to one minor version for that reason.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from aioquic.tls import Epoch
 from cryptography import x509
 
 from blixard.transport.quic.engine.bbr import Bbr
-from blixard.transport.quic.engine.delayed_ack import DelayedAckConnection
+from blixard.transport.quic.engine.bulk import BulkConnection
 from blixard.transport.quic.engine.path_mtu import PathMtu
 from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetTokens
 
@@ -46,7 +45,7 @@ _CREDIT_STEPS = 4
 """Flow control credit is sent once a quarter of a window has accumulated, not per packet."""
 
 
-class CoreConnection(DelayedAckConnection):
+class CoreConnection(BulkConnection):
     """One QUIC connection, without I/O.
 
     Unlike aioquic, this class requests a client certificate, and grants flow control credit only
@@ -107,11 +106,7 @@ class CoreConnection(DelayedAckConnection):
         control = self._congestion_control
         if isinstance(control, Bbr):
             free_window = control.congestion_window - control.bytes_in_flight
-            has_more_data = (
-                self._short_streams_only
-                or self._pacing_at is not None
-                or free_window < self._max_datagram_size
-            )
+            has_more_data = self._pacing_at is not None or free_window < self._max_datagram_size
             control.on_batch_built(app_limited=not has_more_data)
         usable = self._handshake_confirmed and self._close_event is None
         if usable and self._packet_number >= self._key_update_at:

@@ -1,8 +1,7 @@
 """Drives one QUIC connection: delivers received data to stream readers and sends their output.
 
 A burst of received datagrams is processed completely before anything is sent, so that responses
-share datagrams. The exception is a burst with many responses. These are sent in several batches, so
-that the first responses do not wait for the last.
+share datagrams.
 """
 
 from __future__ import annotations
@@ -80,7 +79,6 @@ class Link:
             is_client=is_client,
             write_buffer=settings.write_buffer,
             wake=self._schedule_flush,
-            send=self._send_short_streams,
         )
         self._established = False
         self._flush_scheduled = False
@@ -211,11 +209,6 @@ class Link:
             if self.termination is not None:
                 self._close_datagrams = datagrams
         self._arm_timer()
-
-    def _send_short_streams(self) -> None:
-        """Send the finished streams that fit into one frame. `flush` sends the rest later."""
-        if self._core.termination is None:
-            self._port.send(self._core.short_stream_datagrams(self._loop.time()))
 
     def _schedule_flush(self) -> None:
         if not self._flush_scheduled:

@@ -19,13 +19,6 @@ writer is told to wait, so that it can account for that memory and time out a pe
 reading. The writer is notified once the unacknowledged bytes have fallen to half of this value.
 """
 
-SHORT_STREAM_BATCH = 32
-"""Short streams are sent as soon as this many of them are finished.
-
-A stream is short if it fits into one frame. The batch is sent without waiting for the end of the
-event loop iteration, so that the peer can start working on it.
-"""
-
 REFUSED = 0x1
 """The reset code for streams that were never processed, which are safe to retry elsewhere."""
 
@@ -35,7 +28,6 @@ class StreamTable:
 
     :param write_buffer: how many bytes a stream holds before its writer must wait.
     :param wake: called when there is something to send.
-    :param send: sends the finished short streams immediately.
     """
 
     def __init__(
@@ -45,10 +37,8 @@ class StreamTable:
         is_client: bool,
         write_buffer: int,
         wake: Callable[[], None],
-        send: Callable[[], object],
     ) -> None:
         self._core = core
-        self._send = send
         self._write_buffer = write_buffer
         self._wake = wake
         self._open: dict[int, CoreStream] = {}
@@ -86,8 +76,6 @@ class StreamTable:
         self._wake()
         if end:
             self._remove_if_done(stream)
-            if self._core.short_stream_count >= SHORT_STREAM_BATCH:
-                self._send()
         if self._core.unacked_bytes(stream.id) < (
             FINAL_UNACKED_BYTES if end else self._write_buffer
         ):

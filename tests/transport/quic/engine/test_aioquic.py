@@ -22,10 +22,10 @@ from blixard.transport.quic.engine.core import CoreConnection
 
 BYPASSED = (
     QuicConnection._write_application,
+    QuicConnection._write_stream_frame,
     QuicPacketBuilder._end_packet,
     QuicStreamSender.get_frame,
     QuicStreamSender.on_data_delivery,
-    QuicStreamSender.write,
 )
 """Functions that the engine reimplements instead of calling them."""
 
@@ -39,11 +39,9 @@ DIGESTS = {
     "QuicConnection._write_stream_limits": 1706200771,
     "QuicConnection.datagrams_to_send": 188896659,
     "QuicConnection.receive_datagram": 1802306049,
-    "QuicConnection.send_stream_data": 1532810552,
     "QuicPacketBuilder._end_packet": 4077918903,
     "QuicStreamSender.get_frame": 4266350950,
     "QuicStreamSender.on_data_delivery": 522803832,
-    "QuicStreamSender.write": 325790097,
 }
 
 

@@ -1,16 +1,12 @@
-"""The fast path for short streams, under packet loss, small windows and high concurrency."""
+"""Short streams, as in small calls, under packet loss, small windows and high concurrency."""
 
 from __future__ import annotations
 
-import asyncio
 import os
-import threading
 
 import pytest
 
 from blixard.transport.quic.engine import Settings
-from blixard.transport.quic.engine.short_streams import SHORT_STREAM_BYTES
-from blixard.transport.quic.engine.streams import SHORT_STREAM_BATCH
 from blixard.transport.quic.ports import Connection, PeerAddress
 from tests.support.network.udp_relay import LinkConditions, UdpRelay
 from tests.transport.quic.engine.harness import (
@@ -60,13 +56,6 @@ async def test_each_stream_arrives_once_and_intact(path: LinkConditions) -> None
         assert len(server.readers) == 3 * STREAMS
 
 
-async def test_lengths_around_the_short_stream_limit_work() -> None:
-    async with serving() as server, calling() as engine:
-        connection = await engine.connect(server.address, alpn=ALPNS[0], server_name=SERVER.host)
-        await exchange(connection, range(SHORT_STREAM_BYTES - 20, SHORT_STREAM_BYTES + 20))
-        await exchange(connection, range(20))
-
-
 async def test_short_streams_respect_the_peers_windows() -> None:
     few = Settings(streams=8, stream_window=4096, connection_window=4096)
     async with serving(few) as server, calling() as engine:
@@ -83,20 +72,3 @@ async def test_stream_that_is_reset_immediately_sends_no_data() -> None:
         other.stream.write(b"this", end=True)
         await other.until(lambda state: state.ended)
         assert [bytes(each.data) for each in server.readers] == [b"", b"this"]
-
-
-async def test_full_batch_is_sent_without_yielding_to_the_event_loop() -> None:
-    seen = threading.Event()
-
-    async def write(address: PeerAddress) -> bool:
-        async with calling() as engine:
-            connection = await engine.connect(address, alpn=ALPNS[0], server_name=SERVER.host)
-            for _ in range(SHORT_STREAM_BATCH):
-                open_stream(connection).stream.write(b"work", end=True)
-            return seen.wait(TIMEOUT_SECONDS)  # blocks this event loop
-
-    async with serving() as server, asyncio.TaskGroup() as tasks:
-        writing = tasks.create_task(asyncio.to_thread(asyncio.run, write(server.address)))
-        await server.until(lambda state: len(state.readers) == SHORT_STREAM_BATCH)
-        seen.set()
-        assert await writing
