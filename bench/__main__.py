@@ -42,8 +42,6 @@ BENCHMARKS: Mapping[str, str] = {
     "lane": "bench.images.transfer",
     "loss": "bench.transport.packet_loss",
     "overlay": "bench.vm.overlay",
-    "place": "bench.vm.placement",
-    "plan": "bench.images.planner",
     "protect": "bench.data_protection.replication",
     "memory": "bench.images.transfer_memory",
     "migrate": "bench.migration.live",
@@ -55,12 +53,9 @@ BENCHMARKS: Mapping[str, str] = {
     "raft_scale": "bench.consensus.scale",
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
-    "released": "bench.services.cpu_regression",
     "rolling": "bench.migration.rolling",
-    "rpc": "bench.transport.rpc",
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",
-    "tunnel": "bench.migration.tunnel",
     "ui": "bench.ui.suite",
     "vm_lifecycle": "bench.vm.lifecycle",
 }
@@ -133,7 +128,8 @@ def format_report(report: Report) -> str:
         table = fields[title]
         assert isinstance(table, dict)
         lines += [f"{title}:", *(f"  {key}: {value}" for key, value in table.items())]
-    lines.append("targets:")
+    if report.targets:
+        lines.append("targets:")
     for target in report.targets:
         verdict = "holds" if target.is_met else "DOES NOT HOLD"
         lines.append(

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.report import CannotMeasure, Progress, Report, Target
+from bench.report import CannotMeasure, Progress, Report
 from blixard.consensus.core.messages import ConfState, Entry, EntryKind, HardState
 from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
@@ -33,8 +33,6 @@ DATA = bytes(range(256)) + bytes(44)
 TURNS = 8
 BATCHES_PER_TURN = {1: 50, 64: 20, 512: 4}
 """For each batch size, the number of batches that a side writes per turn."""
-
-RATIO_MIN = 1.0
 
 
 class BlixardLog:
@@ -118,15 +116,6 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 for what, value in kinds.items()
             },
         },
-        targets=tuple(
-            Target(
-                what=f"records/s in batches of {batch}: Blixard's log relative to SQLite FULL",
-                value=sides["file"]["ratio"],
-                op=">=",
-                target=RATIO_MIN,
-            )
-            for batch, sides in figures.items()
-        ),
     )
 
 

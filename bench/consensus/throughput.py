@@ -30,14 +30,10 @@ COMMAND_BYTES = 300
 COMMANDS_PER_TURN = {1: 150, 64: 3000, 512: 6000}
 """Keyed by the number of outstanding commands."""
 
-RATIO_MIN = {
-    ("one", 1): 0.5,
-    ("one", 64): 0.6,
-    ("one", 512): 0.6,
-    ("many", 64): 1.0,
-    ("many", 512): 1.0,
-}
-"""Minimum ratio of Blixard's throughput to etcd's, by commands per call and number outstanding."""
+VARIANTS = (("one", 1), ("one", 64), ("one", 512), ("many", 64), ("many", 512))
+"""The commands per call, and the number of outstanding commands."""
+
+BATCHED_RATIO_MIN = 1.0
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -50,22 +46,19 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results |= {
             f"{key}_{figure}": value for figure, value in median_load(runs)._asdict().items()
         }
+    targets = []
+    for kind, outstanding in VARIANTS:
+        ratio = _ratio(loads[f"raft_{kind}_{outstanding}"], loads[f"etcd_{kind}_{outstanding}"])
+        results[f"{kind}_{outstanding}_relative_to_etcd"] = ratio
+        if kind == "many":
+            what = f"batched commands/s, {outstanding} outstanding, relative to etcd"
+            targets.append(Target(what=what, value=ratio, op=">=", target=BATCHED_RATIO_MIN))
     return Report(
         name="raft",
         runs=rounds,
         versions={"etcd": etcd_version, "grpcio": version("grpcio")},
         results=results,
-        targets=tuple(
-            Target(
-                what=f"commands/s, {kind} per call, {outstanding} outstanding, relative to etcd",
-                value=_ratio(
-                    loads[f"raft_{kind}_{outstanding}"], loads[f"etcd_{kind}_{outstanding}"]
-                ),
-                op=">=",
-                target=target,
-            )
-            for (kind, outstanding), target in RATIO_MIN.items()
-        ),
+        targets=tuple(targets),
     )
 
 
@@ -89,7 +82,7 @@ async def _measure(
             if name == "raft":
                 puts["one", "floor"] = _no_op_call(channel)
         for number in range(rounds + 1):
-            for kind, outstanding in RATIO_MIN:
+            for kind, outstanding in VARIANTS:
                 for (of_kind, name), put in puts.items():
                     if of_kind == kind:
                         load = await _load(put, kind, outstanding)

@@ -1,12 +1,11 @@
-"""The cases of the `start` benchmark in which guests boot while their image arrives.
+"""The case of the `start` benchmark in which a guest boots while its image arrives.
 
-One origin and the receivers are network namespaces with links of 100 Mbit/s. Each runs a daemon,
-and all guests run on this machine's libvirt. A round's time is that of its slowest guest.
+The origin and the receiver are network namespaces with links of 100 Mbit/s. Each runs a daemon,
+and all guests run on this machine's libvirt.
 
-- Blixard: CreateVm with image streaming on every receiver at once, until the login prompt.
-- Local: the same on the origin, which has the image. Measured only with one receiver.
-- Baseline: the image is copied with ``scp`` to one receiver, or with libtorrent to several. Each
-  guest starts through libvirt-python as soon as its own copy is complete.
+- Blixard: CreateVm with image streaming on the receiver, until the login prompt.
+- Local: the same on the origin, which has the image.
+- Baseline: the image is copied with ``scp``, and the guest then starts through libvirt-python.
 
 ``scp`` waits for its link and needs little CPU time. To shorten a round, it copies between two
 other hosts while Blixard's guests boot. Its guest boots afterwards, and the times are added.
@@ -27,14 +26,12 @@ import subprocess
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from bench.common.copy_baselines import scp
 from bench.common.plain_libvirt import PlainLibvirt
-from bench.images import fanout_distributors
 from bench.images.network_namespaces import NetHost, hosts
 from bench.report import Progress
 from blixard.client.aio import AsyncClient
@@ -46,6 +43,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 MBITS = 100
+ORIGIN, RECEIVER = "n0", "n1"
 WAIT_SECONDS = 900.0
 _BOOTING = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
 
@@ -65,26 +63,25 @@ class Guest:
     memory_mib: int
 
 
-def measure(guest: Guest, receivers: int, rounds: int, progress: Progress) -> dict[str, object]:
+def measure(guest: Guest, rounds: int, progress: Progress) -> dict[str, object]:
     """Return the seconds of each side, and the ratios ``relative_to_baseline`` and ``_local``."""
     prefix = f"bench-{os.getpid()}-"
     with (
         scratch_directory() as root,
-        hosts([MBITS] * (4 if receivers == 1 else 1 + receivers)) as all_nets,
+        hosts([MBITS] * 4) as all_nets,
         ExitStack() as stack,
     ):
-        nets, baseline_nets = all_nets[: 1 + receivers], all_nets[-1 - receivers :]
+        nets, baseline_nets = all_nets[:2], all_nets[2:]
         baseline = _Baseline(root / "baseline", baseline_nets, guest, prefix, stack)
         first, measured = asyncio.run(_measure(root, nets, guest, baseline, rounds, progress))
     results: dict[str, object] = {
         "image_mb": guest.image.stat().st_size // 10**6,
-        "receivers": receivers,
         **first,
     }
     for name, values in measured.items():
         results[f"{name}_median"] = statistics.median(values)
         results[f"{name}_range"] = min(values), max(values)
-    for side in ("baseline", "local") if receivers == 1 else ("baseline",):
+    for side in ("baseline", "local"):
         ours, other = measured["ours_seconds"], measured[f"{side}_seconds"]
         ratios = [mine / theirs for mine, theirs in zip(ours, other, strict=True)]
         medians = statistics.median(ours), statistics.median(other)
@@ -109,35 +106,31 @@ async def _measure(
         await client.set_image_rules(rules, ["predict", "streaming"])
         await client.upload_image(guest.image, "guest", "1")
         ours = _Blixard(client, guest, baseline.prefix, root)
-        receivers = [f"n{at}" for at in range(1, len(nets))]
-        prompt_seconds = await ours.time_start(receivers)
+        prompt_seconds = await ours.time_start(RECEIVER)
         first = {
             "first_start_seconds": prompt_seconds,
-            "first_switch_seconds": prompt_seconds + await ours.time_switch(receivers),
+            "first_switch_seconds": prompt_seconds + await ours.time_switch(RECEIVER),
         }
         progress(f"without a boot trace: {_format(first)}")
-        await ours.reset(receivers)
+        await ours.reset(RECEIVER)
         for number in range(rounds):
-            figures = await _run_round(ours, baseline, nets[0], receivers)
+            figures = await _run_round(ours, baseline, nets[0])
             progress(f"round {number}: {_format(figures)}")
             for name, value in figures.items():
                 measured.setdefault(name, []).append(value)
     return first, measured
 
 
-async def _run_round(
-    ours: _Blixard, baseline: _Baseline, origin: NetHost, receivers: Sequence[str]
-) -> dict[str, float]:
+async def _run_round(ours: _Blixard, baseline: _Baseline, origin: NetHost) -> dict[str, float]:
     is_idle = threading.Event()
     theirs = asyncio.get_running_loop().run_in_executor(None, baseline.time_start, is_idle)
     try:
         sent_bytes = origin.sent_bytes()
-        figures = {"ours_seconds": await ours.time_start(receivers)}
+        figures = {"ours_seconds": await ours.time_start(RECEIVER)}
         figures["ours_origin_mb"] = (origin.sent_bytes() - sent_bytes) / 10**6
-        await ours.reset(receivers)
-        if len(receivers) == 1:
-            figures["local_seconds"] = await ours.time_start(["n0"])
-            await ours.delete_vm("n0")
+        await ours.reset(RECEIVER)
+        figures["local_seconds"] = await ours.time_start(ORIGIN)
+        await ours.delete_vm(ORIGIN)
     except BaseException:
         baseline.is_cancelled = True
         raise
@@ -156,7 +149,7 @@ def _format(figures: dict[str, float]) -> str:
 
 @asynccontextmanager
 async def _cluster(root: Path, nets: Sequence[NetHost]) -> AsyncIterator[AsyncClient]:
-    """Run the origin n0 and an agent on each receiver. Yield a client of the origin."""
+    """Run the origin, and an agent on the receiver. Yield a client of the origin."""
     async with AsyncExitStack() as stack:
 
         async def start(number: int, settings: dict[str, str]) -> DaemonProcess:
@@ -176,15 +169,11 @@ async def _cluster(root: Path, nets: Sequence[NetHost]) -> AsyncIterator[AsyncCl
 
         origin = await start(0, _BOOTING)
         client = await stack.enter_async_context(AsyncClient(origin.endpoint, timeout=WAIT_SECONDS))
-        for number in range(1, len(nets)):
-            token_file = root / f"n{number}.token"
-            token_file.touch(mode=0o600)
-            token_file.write_text((await client.create_enrolment(role=MemberRole.AGENT))[0])
-            joining = {
-                "cluster.join": origin.ready["grpc"],
-                "cluster.join_token_file": str(token_file),
-            }
-            await start(number, joining | _BOOTING)
+        token_file = root / "receiver.token"
+        token_file.touch(mode=0o600)
+        token_file.write_text((await client.create_enrolment(role=MemberRole.AGENT))[0])
+        joining = {"cluster.join": origin.ready["grpc"], "cluster.join_token_file": str(token_file)}
+        await start(1, joining | _BOOTING)
         yield client
 
 
@@ -195,27 +184,25 @@ class _Blixard:
     prefix: str
     root: Path
 
-    async def time_start(self, nodes: Sequence[str]) -> float:
-        """Start a guest on each node, and return the seconds until the last prompt."""
+    async def time_start(self, node: str) -> float:
+        """Start a guest on a node, and return the seconds until its prompt."""
         begun = time.perf_counter()
-        await asyncio.gather(*map(self._boot, nodes))
+        await self._boot(node)
         return time.perf_counter() - begun
 
-    async def time_switch(self, nodes: Sequence[str]) -> float:
-        """Return the seconds until the guests of all these nodes use their local image."""
+    async def time_switch(self, node: str) -> float:
+        """Return the seconds until the guest of a node uses its local image."""
         begun = time.perf_counter()
         async with asyncio.timeout(WAIT_SECONDS):
-            for node in nodes:
-                while (await self.client.vm(self.prefix + node)).status.streaming:
-                    await asyncio.sleep(0.5)  # no wait condition covers this
+            while (await self.client.vm(self.prefix + node)).status.streaming:
+                await asyncio.sleep(0.5)  # no wait condition covers this
         return time.perf_counter() - begun
 
-    async def reset(self, nodes: Sequence[str]) -> None:
-        """Remove the guests of these nodes, and all that the nodes have received of the image."""
-        await asyncio.gather(*map(self.delete_vm, nodes))
-        for node in nodes:
-            await self.client.cancel_image_transfer("guest", "1", node=node)
-        await asyncio.gather(*map(self._remove_image, nodes))
+    async def reset(self, node: str) -> None:
+        """Remove the guest of a node, and all that the node has received of the image."""
+        await self.delete_vm(node)
+        await self.client.cancel_image_transfer("guest", "1", node=node)
+        await self._remove_image(node)
 
     async def delete_vm(self, node: str) -> None:
         """Delete the guest of a node."""
@@ -259,35 +246,28 @@ class _Baseline:
         shutil.copyfile(guest.image, self._image)
         info = ["qemu-img", "info", "-f", "qcow2", "--output=json", str(self._image)]
         disk_bytes = json.loads(subprocess.check_output(info))["virtual-size"]
-        self._peers = []
-        for at in range(1, len(nets)):
-            # `fanout_distributors.libtorrent` downloads to these paths.
-            base = self._copies / f"peer{at}" / self._image.name
-            peer = PlainLibvirt(
-                root / f"vms{at}", base, prefix, memory_mib=guest.memory_mib, qcow2_bytes=disk_bytes
-            )
-            stack.callback(peer.close)
-            self._peers.append(peer)
+        self._name = f"{prefix}peer"
+        base = self._copies / "peer" / self._image.name
+        self._peer = PlainLibvirt(
+            root / "vms", base, prefix, memory_mib=guest.memory_mib, qcow2_bytes=disk_bytes
+        )
+        stack.callback(self._peer.close)
 
     def time_start(self, is_idle: threading.Event) -> tuple[float, float]:
-        """Return the seconds of the copy and of the boot, for the guest that is ready last.
+        """Return the seconds of the copy and of the boot.
 
         :param is_idle: set once Blixard's guests have ended. Only ``scp`` runs before that.
         """
-        for peer in self._peers:
-            peer.base.parent.mkdir(parents=True)
+        self._peer.base.parent.mkdir(parents=True)
         try:
-            copy_seconds = self._time_scp() if len(self._peers) == 1 else None
+            copy_seconds = self._time_scp()
             is_idle.wait()
             if self.is_cancelled:
                 return math.nan, math.nan
-            return (
-                self._with_libtorrent() if copy_seconds is None else (copy_seconds, self._boot(0))
-            )
+            return copy_seconds, self._time_boot()
         finally:
-            for at, peer in enumerate(self._peers):
-                if self._name(at) in peer.names():
-                    peer.destroy_and_remove(self._name(at))
+            if self._name in self._peer.names():
+                self._peer.destroy_and_remove(self._name)
             shutil.rmtree(self._copies)
 
     def _time_scp(self) -> float:
@@ -297,33 +277,15 @@ class _Baseline:
                 copy = stack.enter_context(scp(self._copies, origin.address))
             begun = time.perf_counter()
             with receiver.enter_namespace():
-                copy(self._image, self._peers[0].base)
+                copy(self._image, self._peer.base)
             return time.perf_counter() - begun
 
-    def _with_libtorrent(self) -> tuple[float, float]:
-        count = len(self._peers)
-        with ThreadPoolExecutor(count + 1) as threads:
-            downloading = threads.submit(
-                fanout_distributors.libtorrent, self._nets, self._copies, self._image, [0.0] * count
-            )
-
-            def boot_when_complete(at: int) -> float:
-                marker = self._copies / f"done{at + 1}"
-                _poll(lambda: marker.exists() or downloading.done())
-                return self._boot(at) if marker.exists() else 0.0
-
-            boots = list(threads.map(boot_when_complete, range(count)))
-            return max(zip(downloading.result().seconds, boots, strict=True), key=sum)
-
-    def _boot(self, at: int) -> float:
-        begun, peer = time.perf_counter(), self._peers[at]
-        peer.create_and_start(self._name(at))
-        log = peer.console_log(self._name(at))
+    def _time_boot(self) -> float:
+        begun = time.perf_counter()
+        self._peer.create_and_start(self._name)
+        log = self._peer.console_log(self._name)
         _poll(lambda: self._guest.prompt.encode() in log.read_bytes())
         return time.perf_counter() - begun
-
-    def _name(self, at: int) -> str:
-        return f"{self.prefix}peer{at}"
 
 
 def _poll(is_done: Callable[[], bool]) -> None:

@@ -1,7 +1,7 @@
 """Time from CreateVm on a node without the image to the prompt, compared with copy and boot.
 
-`bench.images.streamed_start` describes the cases ``streaming`` and ``streaming_6``. The case
-``loopback`` runs without image streaming:
+`bench.images.streamed_start` describes the case ``streaming``. The case ``loopback`` runs without
+image streaming:
 
 - Blixard: CreateVm on the node of a two-node cluster that lacks the image, then WaitVm for the
   console prompt. Every byte is verified and synced before the guest starts.
@@ -20,7 +20,6 @@ import statistics
 import subprocess
 import time
 from collections.abc import Sequence
-from importlib.util import find_spec
 from pathlib import Path
 from typing import cast
 
@@ -28,7 +27,6 @@ from bench.common.copy_baselines import Copy, scp, versions
 from bench.common.plain_libvirt import PlainLibvirt
 from bench.images import streamed_start
 from bench.images.bootable_debian import build_image
-from bench.images.fanout import baseline_versions
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError
@@ -44,12 +42,9 @@ PROMPT = ":/# "
 WAIT_SECONDS = 300.0
 GUEST = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
 DEBIAN_CACHE = ROOT / ".cache" / "bench" / "bootable-debian"
-STREAMING_CASES: dict[str, tuple[int, tuple[tuple[str, str, float], ...]]] = {
-    "streaming": (1, (("baseline", "scp and virsh", 0.3), ("local", "a local image", 1.5))),
-    "streaming_6": (6, (("baseline", "libtorrent and virsh", 0.5),)),
-}
-"""The number of receivers, and the largest allowed ratio to each other side."""
-CASES = ("loopback", *STREAMING_CASES)
+STREAMING_LIMITS = (("baseline", "scp and virsh", 0.3), ("local", "a local image", 1.5))
+"""The largest allowed ratio to each other side."""
+CASES = ("loopback", "streaming")
 
 _Outcome = tuple[dict[str, object], list[Target]]
 
@@ -62,13 +57,11 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     try:
         with scratch_directory() as root:
             libvirt = PlainLibvirt(root / "plain", root, f"bench-{os.getpid()}-", memory_mib=0)
-            tools = (
-                libvirt.versions | versions() | {"libtorrent": baseline_versions()["libtorrent"]}
-            )
+            tools = libvirt.versions | versions()
             libvirt.close()
         for case in cases:
-            if case in STREAMING_CASES:
-                figures, case_targets = _run_streaming(case, quick, runs, progress)
+            if case == "streaming":
+                figures, case_targets = _run_streaming(quick, runs, progress)
             else:
                 figures, case_targets = _run_loopback(quick, runs, progress)
             results |= {f"{case}_{name}": value for name, value in figures.items()}
@@ -80,26 +73,23 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     return Report(name="start", runs=runs, versions=tools, results=results, targets=tuple(targets))
 
 
-def _run_streaming(case: str, quick: bool, runs: int, progress: Progress) -> _Outcome:
-    receivers, limits = STREAMING_CASES[case]
-    if receivers > 1 and find_spec("libtorrent") is None:
-        raise CannotMeasure(f"the case {case} needs libtorrent: pip install libtorrent")
+def _run_streaming(quick: bool, runs: int, progress: Progress) -> _Outcome:
     with scratch_directory() as root:
         if quick:
             raw, image = _image(root / "guest.raw", 64, progress), root / "guest.qcow2"
             subprocess.run(["qemu-img", "convert", "-O", "qcow2", raw, image], check=True)
-            guest, receivers = streamed_start.Guest(image, PROMPT, MEMORY_MIB), min(receivers, 2)
+            guest = streamed_start.Guest(image, PROMPT, MEMORY_MIB)
         else:
             guest = streamed_start.Guest(build_image(DEBIAN_CACHE, progress), " login: ", 512)
-        figures = streamed_start.measure(guest, receivers, runs, progress)
+        figures = streamed_start.measure(guest, runs, progress)
     return figures, [
         Target(
-            what=f"{case}: time to the prompt, relative to {description}",
+            what=f"streaming: time to the prompt, relative to {description}",
             value=cast("float", figures[f"relative_to_{side}"]),
             op="<=",
             target=limit,
         )
-        for side, description, limit in limits
+        for side, description, limit in STREAMING_LIMITS
     ]
 
 

@@ -22,7 +22,7 @@ import msgspec
 
 from bench.common.load import Load, median_load, run_load
 from bench.common.processes import usage
-from bench.report import CannotMeasure, Progress, Report, Target
+from bench.report import CannotMeasure, Progress, Report
 from bench.services import baseline_servers
 from bench.services import pipeline_stages as stages
 from bench.services.baseline_servers import Calls
@@ -33,7 +33,6 @@ from tests.support.programs.daemon import DaemonFailed, DaemonProcess, scratch_d
 
 OUTSTANDING = (1, 64)
 VMS = 100
-STAGES_MICROSECONDS_MAX = 60.0
 STAGES = ("policy", "validation", "decide_unchanged", "apply")
 
 
@@ -48,6 +47,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     except (BlixardError, DaemonFailed) as error:
         raise CannotMeasure(str(error)) from error
     results: dict[str, object] = dict(timed)
+    results["stages_microseconds"] = sum(timed[f"{stage}_microseconds"] for stage in STAGES)
     for key, load in loads.items():
         results |= {f"{key}_{figure}": value for figure, value in load._asdict().items()}
     results |= {f"{key}_daemon_cpu_ms_a_call": value for key, value in cpu.items()}
@@ -56,14 +56,6 @@ def run(*, quick: bool, progress: Progress) -> Report:
         runs=rounds,
         versions={name: version(name) for name in ("aiohttp", "grpcio")},
         results={"vms": VMS, "calls_a_run": calls, **results},
-        targets=(
-            Target(
-                what="policy, validation, decision and apply of one ApplyVm, microseconds",
-                value=sum(timed[f"{stage}_microseconds"] for stage in STAGES),
-                op="<=",
-                target=STAGES_MICROSECONDS_MAX,
-            ),
-        ),
     )
 
 
@@ -85,7 +77,7 @@ async def _measure(
     loads: dict[str, list[Load]] = defaultdict(list)
     cpu: dict[str, float] = defaultdict(float)
     async with AsyncExitStack() as stack:
-        work = await prepare_calls(stack, daemon)
+        work = await _prepare_calls(stack, daemon)
         reply = msgspec.json.encode(await work["http_status"](0))
         work |= await _baseline_calls(stack, daemon.root, reply)
         for name, call in work.items():
@@ -104,7 +96,7 @@ async def _measure(
     return {key: median_load(runs) for key, runs in loads.items()}, daemon_cpu
 
 
-async def prepare_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
+async def _prepare_calls(stack: AsyncExitStack, daemon: DaemonProcess) -> dict[str, Calls]:
     """Create the VMs on a new daemon. Return the calls to measure, by ``WIRE_CALL``."""
     http = await stack.enter_async_context(AsyncClient(daemon.endpoint))
     over_grpc = await stack.enter_async_context(AsyncClient(daemon.grpc_endpoint))

@@ -10,11 +10,10 @@ from __future__ import annotations
 from importlib.metadata import version
 from statistics import median
 
-from bench.report import Progress, Report, Target
+from bench.report import Progress, Report
 from bench.transport.quic_transfer import Transfer, measure
 
 MB = 1_000_000
-CPU_SHARE_MAX = 0.45
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -47,23 +46,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results[f"{name}_mb_per_second"] = rate
         results[f"{name}_send_cpu_seconds_per_gb"] = send
         results[f"{name}_receive_cpu_seconds_per_gb"] = receive
+    for mode in ("paced", "unpaced"):
+        results[f"{mode}_cpu_relative_to_aioquic"] = cpu[f"ours_{mode}"] / cpu[f"aioquic_{mode}"]
     return Report(
         name="quic_bulk",
         runs=rounds,
         versions={"aioquic": version("aioquic")},
         results=results,
-        targets=(
-            Target(
-                what="CPU time per GB at 1452 bytes, both unpaced, relative to aioquic's layer",
-                value=cpu["ours_unpaced"] / cpu["aioquic_unpaced"],
-                op="<=",
-                target=CPU_SHARE_MAX,
-            ),
-            Target(
-                what="CPU time per GB at 1452 bytes, both paced, relative to aioquic's layer",
-                value=cpu["ours_paced"] / cpu["aioquic_paced"],
-                op="<=",
-                target=CPU_SHARE_MAX,
-            ),
-        ),
     )

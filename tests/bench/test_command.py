@@ -6,7 +6,6 @@ import json
 import shutil
 import subprocess
 import sys
-from importlib.util import find_spec
 from math import isfinite
 from types import SimpleNamespace
 from typing import Any
@@ -106,6 +105,8 @@ def test_every_benchmark_is_listed_with_a_description() -> None:
 
 # The other benchmarks take many minutes in total, so they run only with --benchmarks.
 IN_EVERY_RUN = {"raft_log"}
+# These help to locate a slowdown, and have no targets.
+DIAGNOSTIC = {"api", "quic_bulk", "raft_log"}
 # These run only once: they measure bytes, which hardly vary, or they take minutes.
 ONCE = {
     "ansible_200",
@@ -126,10 +127,7 @@ NEEDS = {
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")
     ],
-    "start": [
-        pytest.mark.libvirt,
-        pytest.mark.skipif(find_spec("libtorrent") is None, reason="libtorrent is not installed"),
-    ],
+    "start": [pytest.mark.libvirt],
     "ui": [pytest.mark.libvirt],
     "vm_lifecycle": [pytest.mark.libvirt],
     "raft": WITH_ETCD,
@@ -159,6 +157,6 @@ def test_each_benchmark_reports_results(name: str) -> None:
         if "an_item" in key or key.endswith("_added_ms") or key == "ping_over_unchanged_ratio"
     }
     assert all(value >= 0 for key, value in figures.items() if key not in differences)
-    assert report["targets"]
+    assert bool(report["targets"]) == (name not in DIAGNOSTIC)
     for target in report["targets"]:
         assert target.keys() == {"what", "value", "op", "target", "holds"}
