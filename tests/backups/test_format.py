@@ -63,7 +63,7 @@ COPY_SCRIPTS = {
         rclone copy copy "$0"
         """,
 }
-"""The commands from docs/guides/backups.md."""
+"""The commands from docs/operations/backup-stores.md."""
 
 
 @pytest.mark.long

@@ -447,7 +447,7 @@ def _restore_hint(error: BlixardError, name: str) -> str:
     if error.reason == Reason.VM_NOT_STOPPED:
         return f"blixard vm stop {name}"
     if error.field == "without_user_data":
-        return "add --without-user-data; see docs/guides/backups.md"
+        return "add --without-user-data; see docs/guides/restore.md"
     if error.field.endswith(".network"):
         return "choose another network with --network; see blixard network list"
     if error.field == "on_node" or error.field.startswith("spec.placement"):

@@ -70,7 +70,7 @@ def check_native_tls(facts: Facts) -> Iterator[Finding]:
             check=_CHECK,
             level=Level.WARN,
             message=f"live migrations cannot use native TLS, and use the tunnel: {found.problem}",
-            remedy="set up the host as in docs/guides/live-migration.md, section Data paths",
+            remedy="set up the host as in docs/getting-started/install.md, section By hand",
         )
     else:
         message = f"libvirt is set up for native TLS, on TCP ports {found.ports}"

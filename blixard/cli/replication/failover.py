@@ -90,7 +90,7 @@ async def recover(
     Use this when a VM's host or disk is lost, or when a VM is down because of a fault of its host,
     such as a lost pool or a full disk. A reachable node ends the guest first.
 
-    A VM on a shared pool keeps its disks and loses no data. If such a VM is being deleted, the new
+    A VM on a shared pool loses only its unflushed writes. If such a VM is being deleted, the new
     node finishes the deletion.
 
     Any other VM needs a replica ('blixard vm update NAME --copies 1', beforehand), and loses the

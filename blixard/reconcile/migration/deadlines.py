@@ -2,7 +2,7 @@
 
 A migration is *overdue* once it has missed a deadline. Until the source begins to send the guest,
 the leader can mark an overdue migration as failed. Afterwards only the source knows where the guest
-is, so the leader can only tell the source to abort. See docs/guides/live-migration.md, "Deadlines".
+is, so the leader can only tell the source to abort. See docs/reference/migration.md, "Deadlines".
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """

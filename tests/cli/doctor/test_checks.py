@@ -283,7 +283,7 @@ def test_healthy_host_has_no_findings() -> None:
             "migration",
             "WARN",
             "cannot use native TLS",
-            "live-migration.md",
+            "install.md",
         ),
     ],
 )

@@ -1,4 +1,4 @@
-"""The commands in docs/guides/backups.md get a deleted file back from a real guest's backup."""
+"""The commands in docs/guides/restore.md get a deleted file back from a real guest's backup."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.programs.stale_domains import remove_domains
 pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(900)]
 
 NAME = "e2e-files1"
-GUIDE = Path(__file__).parents[3] / "docs/guides/backups.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/restore.md"
 LINK = """
 until found=$(grep -lx {0} /sys/block/*/serial); do usleep 100000; done
 mkdir -p /dev/disk/by-id

@@ -29,7 +29,8 @@ function describeFailover({ vm, recovery }) {
   if (!recovery) return "Nothing to change";
   if (vm?.status.state === "deleting") return `${recovery.target} finishes the deletion`;
   const lag = duration(Math.max(0, recovery.at_ms - recovery.copy_at_ms) / 1000);
-  const loss = recovery.off_since || recovery.from_pool ? "and loses no data" : `from a replica that is ${lag} old`;
+  const fromReplica = recovery.off_since ? "and loses no data" : `from a replica that is ${lag} old`;
+  const loss = recovery.from_pool ? "and loses only unflushed writes" : fromReplica;
   const action = recovery.starts ? "Starts on" : "Stays stopped, and fails over to";
   return [`${action} ${recovery.target} ${loss}`, ...recovery.notes].join(". ");
 }

@@ -121,7 +121,7 @@ recovery:
       description: Whether the guest is started after the failover.
       type: bool
     from_pool:
-      description: Whether the VM keeps its disks on shared pools, and loses no data.
+      description: Whether the VM keeps its disks on shared pools, and loses only unflushed writes.
       type: bool
       version_added: "0.13.0"
     off_since:
