@@ -1,7 +1,8 @@
-"""Defines the VM field table, which drives validation, diffs, the CLI and the OpenAPI document.
+"""Declares each field of VmSpec once.
 
-Each row describes one field of VmSpec: its constraints, its default, and when a change takes
-effect. Tests check the table against VmSpec, including the order, and against the VM guide.
+Validation, version gates, diffs, the CLI and the OpenAPI document read this table. From the same
+table, scripts/write-generated writes the options of the Ansible modules, the settings of the web UI
+and the table in the VM guide. ARCHITECTURE.md explains how to add a setting.
 """
 
 from __future__ import annotations
@@ -58,14 +59,47 @@ class FieldType(StrEnum):
     PROTECT = "copies and their interval"
 
 
+class Kind(StrEnum):
+    """How users write a value. The kind selects the parser, the format and the shell completion."""
+
+    PLAIN = "plain"
+    SIZE = "size"  # stored in MiB
+    DURATION = "duration"  # stored in seconds
+    SECONDS = "seconds"  # like DURATION, but the Ansible option is an integer
+    BYTE_RATE = "byte_rate"  # stored in MiB/s
+    BIT_RATE = "bit_rate"  # stored in Mbit/s
+    DOCUMENT = "document"  # text with several lines, which the CLI reads from a file
+    HOSTNAME = "hostname"
+    IMAGE = "image"
+    POOL = "pool"
+    SECURITY_GROUP = "security_group"
+
+
+class Group(StrEnum):
+    """The subject of a field: its heading in the CLI's help, and its section in the UI's form."""
+
+    IDENTITY = "Identity"
+    CPU_AND_MEMORY = "CPU and memory"
+    STORAGE = "Storage"
+    NETWORK = "Network"
+    IO_LIMITS = "I/O limit"
+    FIRST_BOOT = "First boot (cloud-init)"
+    HARDWARE = "Hardware"
+    PLACEMENT = "Placement"
+    REPLICATION = "Replication and backup"
+    HA = "High availability"
+    START = "Start"
+
+
 class Field(Value, frozen=True):
     """One row of the table. `minimum` and `maximum` bound an integer, or a text's size in bytes.
 
     `change` is when a change normally takes effect, as the documentation states it;
     :func:`change_of` also covers the exceptions.
     `redefines` marks a field that is part of the domain definition but can change live.
-    `changes_from_level` is the first feature level at which the field may be changed. When a log
-    entry of a lower level is applied, the field still counts as immutable.
+    `since_level` is the feature level that added the field. Below that level, the cluster refuses
+    every value but the default. `changes_from_level` is for a field that became changeable later.
+    When a log entry below either level is applied, the field counts as immutable.
     """
 
     name: str
@@ -82,7 +116,55 @@ class Field(Value, frozen=True):
     secret: bool = False
     redefines: bool = False
     changes_from_level: int = 1
+    since_level: int = 1
+    group: Group = Group.HARDWARE
+    kind: Kind = Kind.PLAIN
+    pattern: str = ""
+    """A regular expression, valid in Python and JavaScript, that a non-empty string must match."""
+    option: str = ""
+    """The Ansible option, if it differs from `name`."""
+    flag: str = ""
+    """The CLI flag without the leading hyphens, if it differs from the Ansible option."""
+    aliases: tuple[str, ...] = ()
+    """Other names of the Ansible option."""
+    version_added: str = ""
+    """The release that added the Ansible option."""
+    module_notes: str = ""
+    """What the module's documentation adds to `help`: one paragraph per line, in Ansible markup."""
+    takes_effect: str = ""
+    """The Markdown text in the VM guide's table, if `change` does not say enough."""
+    label: str = ""
+    """The label in the web UI. A field with a label gets a plain control in the VM form."""
+    choice_labels: dict[str, str] = {}
+    """The web UI's names for the choices. A choice without an entry is shown as it is."""
 
+    @property
+    def option_name(self) -> str:
+        """The name of the Ansible option."""
+        return self.option or self.name
+
+    @property
+    def flag_name(self) -> str:
+        """The name of the CLI flag, without the leading hyphens."""
+        return self.flag or self.option_name.replace("_", "-")
+
+    @property
+    def choices(self) -> tuple[str, ...]:
+        """The values of a CHOICE field. Empty for other types."""
+        return tuple(map(str, type(self.default))) if isinstance(self.default, StrEnum) else ()
+
+    @property
+    def empty(self) -> object:
+        """The value in a spec that does not set the field. A new VM gets `default` instead."""
+        return getattr(_EMPTY_SPEC, self.name)
+
+
+_EMPTY_SPEC = VmSpec()
+_WITHIN_MAXIMUMS = (
+    "immediately within `max_vcpus` and `max_memory_mib`, otherwise at the next start. "
+    "CPUs are not removed from a running guest"
+)
+_IO_LIMIT_EFFECT = "immediately; see [disk and network limits](io-limits.md)"
 
 FIELDS: tuple[Field, ...] = (
     Field(
@@ -94,6 +176,11 @@ FIELDS: tuple[Field, ...] = (
         minimum=1,
         maximum=63,
         required=True,
+        group=Group.IDENTITY,
+        takes_effect=(
+            "immediately, and only through RenameVm. The libvirt domain is renamed when the VM is "
+            "off and has no snapshots"
+        ),
     ),
     Field(
         name="description",
@@ -103,6 +190,8 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default="",
         maximum=1024,
+        group=Group.IDENTITY,
+        label="Description",
     ),
     Field(
         name="labels",
@@ -111,6 +200,7 @@ FIELDS: tuple[Field, ...] = (
         example="{role: web, stage: prod}",
         change=Change.LIVE,
         maximum=64,
+        group=Group.IDENTITY,
     ),
     Field(
         name="image",
@@ -125,6 +215,8 @@ FIELDS: tuple[Field, ...] = (
         minimum=1,
         maximum=160,
         required=True,
+        group=Group.STORAGE,
+        kind=Kind.IMAGE,
     ),
     Field(
         name="vcpus",
@@ -140,6 +232,9 @@ FIELDS: tuple[Field, ...] = (
         default=1,
         minimum=1,
         maximum=VCPUS_MAX,
+        group=Group.CPU_AND_MEMORY,
+        aliases=("cores",),
+        takes_effect=_WITHIN_MAXIMUMS,
     ),
     Field(
         name="memory_mib",
@@ -155,6 +250,12 @@ FIELDS: tuple[Field, ...] = (
         default=1024,
         minimum=32,
         maximum=16 * 1024 * 1024,
+        group=Group.CPU_AND_MEMORY,
+        kind=Kind.SIZE,
+        option="memory",
+        aliases=("memory_mib",),
+        module_notes="A live change uses the guest's balloon driver, which Linux includes.",
+        takes_effect=_WITHIN_MAXIMUMS,
     ),
     Field(
         name="disk_mib",
@@ -168,6 +269,11 @@ FIELDS: tuple[Field, ...] = (
         unit="MiB",
         default_text="the image's virtual size",
         maximum=64 * 1024 * 1024,
+        group=Group.STORAGE,
+        kind=Kind.SIZE,
+        option="disk",
+        aliases=("disk_mib",),
+        takes_effect="immediately. A disk can only grow",
     ),
     Field(
         name="nics",
@@ -188,6 +294,7 @@ FIELDS: tuple[Field, ...] = (
         maximum=8,
         redefines=True,
         changes_from_level=2,
+        group=Group.NETWORK,
     ),
     Field(
         name="hostname",
@@ -197,6 +304,8 @@ FIELDS: tuple[Field, ...] = (
         change=Change.NEVER,
         default_text="the VM's name",
         maximum=253,
+        group=Group.FIRST_BOOT,
+        kind=Kind.HOSTNAME,
     ),
     Field(
         name="user_data",
@@ -213,6 +322,21 @@ FIELDS: tuple[Field, ...] = (
         secret=True,
         redefines=True,
         changes_from_level=8,
+        group=Group.FIRST_BOOT,
+        kind=Kind.DOCUMENT,
+        module_notes=(
+            "Either a C(#cloud-config) document or a script. A mapping is converted to YAML that "
+            "begins with C(#cloud-config). A mapping with the key C(ignition) is converted to "
+            "JSON.\n"
+            "User data may contain secrets, so it is neither logged nor returned. If cloud-init "
+            "would be unable to parse the user data, the task prints a warning with the line "
+            "number."
+        ),
+        takes_effect=(
+            "at the guest's next first boot: when a VM starts for the first time, or after "
+            "`cloud-init clean` in the guest. cloud-init detects a first boot by the instance ID, "
+            "which is the VM's UUID"
+        ),
     ),
     Field(
         name="network_config",
@@ -225,6 +349,14 @@ FIELDS: tuple[Field, ...] = (
         change=Change.NEVER,
         default="",
         maximum=64 * 1024,
+        group=Group.FIRST_BOOT,
+        kind=Kind.DOCUMENT,
+        module_notes=(
+            "A string or a mapping. By default, a VM with several interfaces uses DHCP on all of "
+            "them, and a VM with one interface uses the image's configuration.\n"
+            "A clone inherits the configuration of its source VM, updated with the clone's MAC "
+            "addresses."
+        ),
     ),
     Field(
         name="firmware",
@@ -233,6 +365,10 @@ FIELDS: tuple[Field, ...] = (
         example="uefi",
         change=Change.REBOOT,
         default=Firmware.BIOS,
+        group=Group.HARDWARE,
+        version_added="0.2.0",
+        label="Firmware",
+        choice_labels={"bios": "BIOS", "uefi": "UEFI"},
     ),
     Field(
         name="graphics",
@@ -244,6 +380,14 @@ FIELDS: tuple[Field, ...] = (
         example="vnc",
         change=Change.REBOOT,
         default=Graphics.NONE,
+        group=Group.HARDWARE,
+        version_added="0.2.0",
+        module_notes=(
+            "With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port "
+            "is opened on the node."
+        ),
+        label="Display",
+        choice_labels={"none": "None", "vnc": "VNC"},
     ),
     Field(
         name="max_vcpus",
@@ -254,6 +398,9 @@ FIELDS: tuple[Field, ...] = (
         unit="CPUs",
         default_text="vcpus",
         maximum=VCPUS_MAX,
+        group=Group.CPU_AND_MEMORY,
+        version_added="0.2.0",
+        module_notes="V(0) means the same as O(vcpus).",
     ),
     Field(
         name="max_memory_mib",
@@ -267,6 +414,12 @@ FIELDS: tuple[Field, ...] = (
         unit="MiB",
         default_text="memory_mib",
         maximum=16 * 1024 * 1024,
+        group=Group.CPU_AND_MEMORY,
+        kind=Kind.SIZE,
+        option="max_memory",
+        aliases=("max_memory_mib",),
+        version_added="0.2.0",
+        module_notes="V(0) means the same as O(memory).",
     ),
     Field(
         name="disks",
@@ -282,6 +435,11 @@ FIELDS: tuple[Field, ...] = (
         default_text="none",
         maximum=16,
         redefines=True,
+        group=Group.STORAGE,
+        takes_effect=(
+            "immediately, but `read_only` at the next start. Cannot change while the VM has "
+            "snapshots. On SATA, only while the VM is off"
+        ),
     ),
     Field(
         name="cdrom",
@@ -296,6 +454,9 @@ FIELDS: tuple[Field, ...] = (
         default="",
         maximum=160,
         redefines=True,
+        group=Group.STORAGE,
+        kind=Kind.IMAGE,
+        version_added="0.2.0",
     ),
     Field(
         name="autostart",
@@ -307,7 +468,16 @@ FIELDS: tuple[Field, ...] = (
         example="always",
         change=Change.LIVE,
         default=Autostart.PREVIOUS,
-        changes_from_level=9,
+        since_level=9,
+        group=Group.START,
+        version_added="0.7.0",
+        takes_effect="at the host's next boot",
+        label="After a host boot",
+        choice_labels={
+            "previous": "Start if it was running",
+            "always": "Always start",
+            "never": "Stay stopped",
+        },
     ),
     Field(
         name="autostart_order",
@@ -320,7 +490,10 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default=0,
         maximum=1000,
-        changes_from_level=9,
+        since_level=9,
+        group=Group.START,
+        version_added="0.7.0",
+        takes_effect="at the host's next boot",
     ),
     Field(
         name="autostart_delay_seconds",
@@ -334,7 +507,12 @@ FIELDS: tuple[Field, ...] = (
         unit="seconds",
         default=0,
         maximum=3600,
-        changes_from_level=9,
+        since_level=9,
+        group=Group.START,
+        kind=Kind.SECONDS,
+        option="autostart_delay",
+        version_added="0.7.0",
+        takes_effect="at the host's next boot",
     ),
     Field(
         name="placement",
@@ -350,7 +528,11 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="any node",
         maximum=16,
-        changes_from_level=10,
+        since_level=10,
+        group=Group.PLACEMENT,
+        takes_effect=(
+            "at the next placement decision. Changing it [does not migrate the VM](placement.md)"
+        ),
     ),
     Field(
         name="os",
@@ -364,7 +546,17 @@ FIELDS: tuple[Field, ...] = (
         example="windows-11",
         change=Change.LIVE,
         default=GuestOs.OTHER,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        takes_effect="immediately, but it selects hardware only for a new VM",
+        choice_labels={
+            "other": "Other",
+            "linux": "Linux",
+            "windows-10": "Windows 10",
+            "windows-11": "Windows 11",
+            "windows-server": "Windows Server",
+        },
     ),
     Field(
         name="disk_bus",
@@ -376,7 +568,12 @@ FIELDS: tuple[Field, ...] = (
         example="sata",
         change=Change.REBOOT,
         default=DiskBus.VIRTIO,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        module_notes="O(os) can select another default.",
+        label="Disk bus",
+        choice_labels={"sata": "SATA", "scsi": "SCSI"},
     ),
     Field(
         name="nic_model",
@@ -385,7 +582,11 @@ FIELDS: tuple[Field, ...] = (
         example="e1000e",
         change=Change.REBOOT,
         default=NicModel.VIRTIO,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        module_notes="O(os) can select another default.",
+        label="Network card",
     ),
     Field(
         name="clock",
@@ -394,7 +595,10 @@ FIELDS: tuple[Field, ...] = (
         example="local",
         change=Change.REBOOT,
         default=GuestClock.UTC,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        module_notes="O(os) can select another default.",
     ),
     Field(
         name="tpm",
@@ -403,7 +607,15 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        module_notes=(
+            "If the VM in O(clone_of) has a TPM, set V(true) to give the clone a new, empty TPM, "
+            "or V(false) to give it no TPM."
+        ),
+        takes_effect="at the next start. A TPM cannot be removed",
+        label="TPM 2.0",
     ),
     Field(
         name="secure_boot",
@@ -416,7 +628,10 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
+        label="Secure boot",
     ),
     Field(
         name="hyperv",
@@ -425,7 +640,9 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        version_added="0.9.0",
     ),
     Field(
         name="drivers",
@@ -440,7 +657,11 @@ FIELDS: tuple[Field, ...] = (
         default="",
         maximum=160,
         redefines=True,
-        changes_from_level=11,
+        since_level=11,
+        group=Group.HARDWARE,
+        kind=Kind.IMAGE,
+        version_added="0.9.0",
+        takes_effect="immediately. The drive itself is added at the next start",
     ),
     Field(
         name="protect",
@@ -454,7 +675,8 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="no replicas",
         maximum=COPIES_MAX,
-        changes_from_level=PROTECT_LEVEL,
+        since_level=PROTECT_LEVEL,
+        group=Group.REPLICATION,
     ),
     Field(
         name="quiesce_replicas",
@@ -466,7 +688,10 @@ FIELDS: tuple[Field, ...] = (
         example="auto",
         change=Change.LIVE,
         default=Quiesce.NEVER,
-        changes_from_level=13,
+        since_level=13,
+        group=Group.REPLICATION,
+        version_added="0.11.0",
+        module_notes="V(auto) backs off after a slow or failed freeze.",
     ),
     Field(
         name="quiesce_backups",
@@ -478,7 +703,9 @@ FIELDS: tuple[Field, ...] = (
         example="never",
         change=Change.LIVE,
         default=Quiesce.AUTO,
-        changes_from_level=13,
+        since_level=13,
+        group=Group.REPLICATION,
+        version_added="0.11.0",
     ),
     Field(
         name="ha",
@@ -492,7 +719,14 @@ FIELDS: tuple[Field, ...] = (
         example="restart",
         change=Change.LIVE,
         default=HaMode.NONE,
-        changes_from_level=15,
+        since_level=15,
+        group=Group.HA,
+        version_added="0.12.0",
+        module_notes=(
+            "See O(protect) and O(pool). Fencing needs a watchdog, or a BMC that may cut the "
+            "power. The task does not wait until the VM is protected; see "
+            "M(blixard.core.blixard_ha_info)."
+        ),
     ),
     Field(
         name="max_loss_seconds",
@@ -506,7 +740,14 @@ FIELDS: tuple[Field, ...] = (
         unit="seconds",
         default_text="two replication intervals plus 30 seconds",
         maximum=MAX_LOSS_SECONDS_MAX,
-        changes_from_level=15,
+        since_level=15,
+        group=Group.HA,
+        kind=Kind.DURATION,
+        option="max_loss",
+        version_added="0.12.0",
+        module_notes=(
+            "V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica."
+        ),
     ),
     Field(
         name="on_crash",
@@ -518,7 +759,15 @@ FIELDS: tuple[Field, ...] = (
         example="restart",
         change=Change.LIVE,
         default=OnCrash.STOP,
-        changes_from_level=15,
+        since_level=15,
+        group=Group.HA,
+        version_added="0.12.0",
+        module_notes=(
+            "A crash means that QEMU dies or the guest panics. A guest that shuts itself down "
+            "stays off."
+        ),
+        label="After a crash",
+        choice_labels={"stop": "Stay stopped", "restart": "Restart"},
     ),
     Field(
         name="image_streaming",
@@ -530,7 +779,18 @@ FIELDS: tuple[Field, ...] = (
         example="enabled",
         change=Change.LIVE,
         default=ImageStreaming.INHERIT,
-        changes_from_level=STREAMING_LEVEL,
+        since_level=STREAMING_LEVEL,
+        group=Group.STORAGE,
+        version_added="0.12.0",
+        module_notes=(
+            "V(inherit) follows O(blixard.core.blixard_cluster#module:images.streaming). "
+            "Snapshots, backups, replication, clones and migrations of the VM wait until the "
+            "image has arrived."
+        ),
+        takes_effect=(
+            "when the node creates the root disk; see [image streaming](image-streaming.md)"
+        ),
+        choice_labels={"inherit": "Cluster default", "enabled": "Enabled", "disabled": "Disabled"},
     ),
     Field(
         name="disk_limit_mib_per_second",
@@ -545,7 +805,13 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.DISK_MIB_PER_SECOND_MAX,
         redefines=True,
-        changes_from_level=RATE_LIMITS_LEVEL,
+        since_level=RATE_LIMITS_LEVEL,
+        group=Group.IO_LIMITS,
+        kind=Kind.BYTE_RATE,
+        option="disk_rate_limit",
+        version_added="0.13.0",
+        takes_effect=_IO_LIMIT_EFFECT,
+        label="Disk rate",
     ),
     Field(
         name="disk_limit_iops",
@@ -560,7 +826,12 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.DISK_IOPS_MAX,
         redefines=True,
-        changes_from_level=RATE_LIMITS_LEVEL,
+        since_level=RATE_LIMITS_LEVEL,
+        group=Group.IO_LIMITS,
+        option="disk_iops_limit",
+        version_added="0.13.0",
+        takes_effect=_IO_LIMIT_EFFECT,
+        label="Disk operations",
     ),
     Field(
         name="network_limit_mbit_per_second",
@@ -575,7 +846,13 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.NETWORK_MBIT_PER_SECOND_MAX,
         redefines=True,
-        changes_from_level=RATE_LIMITS_LEVEL,
+        since_level=RATE_LIMITS_LEVEL,
+        group=Group.IO_LIMITS,
+        kind=Kind.BIT_RATE,
+        option="network_rate_limit",
+        version_added="0.13.0",
+        takes_effect=_IO_LIMIT_EFFECT,
+        label="Network rate",
     ),
     Field(
         name="pool",
@@ -588,7 +865,12 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="the node's data directory",
         maximum=63,
-        changes_from_level=POOLS_LEVEL,
+        since_level=POOLS_LEVEL,
+        group=Group.STORAGE,
+        kind=Kind.POOL,
+        version_added="0.13.0",
+        module_notes="The disk moves in the background.",
+        takes_effect="in the background; see [storage pools](storage-pools.md)",
     ),
     Field(
         name="security_groups",
@@ -600,11 +882,41 @@ FIELDS: tuple[Field, ...] = (
         example="[web, ssh]",
         change=Change.LIVE,
         maximum=GROUPS_PER_VM_MAX,
-        changes_from_level=SECURITY_GROUPS_LEVEL,
+        since_level=SECURITY_GROUPS_LEVEL,
+        group=Group.NETWORK,
+        kind=Kind.SECURITY_GROUP,
+        flag="security-group",
+        version_added="0.13.0",
+        module_notes=(
+            "See M(blixard.core.blixard_security_group). An empty list removes all groups. A "
+            "change applies to a running guest immediately. The task also fails if an interface "
+            "in O(nics) is on a VLAN trunk."
+        ),
+        takes_effect="immediately; see [security groups](security-groups.md)",
     ),
 )
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
+
+_COMPOUND_TYPES = {
+    FieldType.STRING_MAP,
+    FieldType.NIC_LIST,
+    FieldType.DISK_LIST,
+    FieldType.PLACEMENT,
+    FieldType.PROTECT,
+}
+SETTINGS = tuple(
+    field for field in FIELDS if field.name != "name" and field.type not in _COMPOUND_TYPES
+)
+"""The scalars and lists of names. Their CLI and Ansible options are derived from their rows."""
+CITED_BY_NAME = tuple(field for field in SETTINGS if "_" in field.name or field.name == "vcpus")
+"""The settings whose name is no ordinary word, so that help texts can show the option instead."""
+
+
+def required_levels(spec: VmSpec) -> list[tuple[str, int]]:
+    """Return (field path, feature level) for each field in use that older nodes do not know."""
+    used = differing(_EMPTY_SPEC, spec)
+    return [(f"spec.{field.name}", field.since_level) for field in used if field.since_level > 1]
 
 
 def differing(old: VmSpec, new: VmSpec) -> list[Field]:

@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import re
 import typing
+from enum import EnumType
 
 import msgspec
 import pytest
 import yaml
 
-from blixard.model.ha import HaMode, OnCrash
-from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
-from blixard.model.image import ImageStreaming
+from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementSpec
-from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect
 from blixard.model.syntax import validate
-from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
-from blixard.model.vm_fields import BY_NAME, FIELDS, Change, Field, FieldType
+from blixard.model.vm import DiskSpec, NicSpec, VmSpec
+from blixard.model.vm_fields import (
+    BY_NAME,
+    FIELDS,
+    SETTINGS,
+    Change,
+    Field,
+    FieldType,
+    required_levels,
+)
 
 TYPES = {
     str: FieldType.STRING,
@@ -24,11 +31,6 @@ TYPES = {
     dict[str, str]: FieldType.STRING_MAP,
     tuple[NicSpec, ...]: FieldType.NIC_LIST,
     tuple[str, ...]: FieldType.NAME_LIST,
-    Firmware: FieldType.CHOICE,
-    Graphics: FieldType.CHOICE,
-    Autostart: FieldType.CHOICE,
-    **dict.fromkeys((Quiesce, HaMode, OnCrash, ImageStreaming), FieldType.CHOICE),
-    **dict.fromkeys((GuestOs, DiskBus, NicModel, GuestClock), FieldType.CHOICE),
     bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,
     PlacementSpec: FieldType.PLACEMENT,
@@ -41,7 +43,8 @@ def test_every_field_of_the_spec_has_its_row_in_order() -> None:
     assert len(BY_NAME) == len(FIELDS)
     hints = typing.get_type_hints(VmSpec)
     assert {row.name: row.type for row in FIELDS} == {
-        name: TYPES[hint] for name, hint in hints.items()
+        name: FieldType.CHOICE if isinstance(hint, EnumType) else TYPES[hint]
+        for name, hint in hints.items()
     }
 
 
@@ -92,3 +95,35 @@ def test_rows_are_complete(row: Field) -> None:
 
 def test_only_user_data_is_secret() -> None:
     assert [row.name for row in FIELDS if row.secret] == ["user_data"]
+
+
+def test_newer_fields_come_last_and_name_their_release() -> None:
+    """The form for older nodes can omit only the end of a spec."""
+    levels = [row.since_level for row in FIELDS]
+    assert levels == sorted(levels)
+    assert [row.name for row in SETTINGS if row.since_level > 1 and not row.version_added] == []
+
+
+@pytest.mark.parametrize(
+    "row", [row for row in FIELDS if row.since_level > 1], ids=lambda row: row.name
+)
+def test_a_newer_field_requires_its_level_unless_it_has_its_default(row: Field) -> None:
+    spec = msgspec.structs.replace(VmSpec(name="web1"), **{row.name: example(row)})
+    assert required_levels(spec) == [(f"spec.{row.name}", row.since_level)]
+    assert row.default in (None, row.empty), "a mixed-version cluster could not create any VM"
+
+
+def test_choice_labels_name_existing_choices() -> None:
+    assert [row.name for row in FIELDS if set(row.choice_labels) - set(row.choices)] == []
+
+
+def test_a_pattern_applies_to_the_whole_value_in_the_check_and_in_the_schema() -> None:
+    row = msgspec.structs.replace(BY_NAME["description"], pattern="ab|cd", example="ab")
+    rule = validate._field_rule(row)
+    for value in ("", "ab", "cd"):
+        rule.check(value, "spec.description")
+        assert re.search(rule.keywords["pattern"], value)
+    for value in ("abx", "xcd"):
+        with pytest.raises(BlixardError, match="such as ab"):
+            rule.check(value, "spec.description")
+        assert not re.search(rule.keywords["pattern"], value)

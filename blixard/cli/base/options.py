@@ -44,6 +44,7 @@ class _Definition(NamedTuple):
     watchable: bool
     polled: bool
     option_groups: OptionGroups
+    extra_options: Mapping[str, object]
 
 
 _definitions: dict[str, _Definition] = {}
@@ -59,6 +60,7 @@ def command(
     watchable: bool = False,
     polled: bool = False,
     option_groups: OptionGroups | None = None,
+    extra_options: Mapping[str, object] | None = None,
 ) -> Callable[
     [Callable[Concatenate[Session, P], Awaitable[None]]],
     Callable[Concatenate[Session, P], Awaitable[None]],
@@ -78,6 +80,8 @@ def command(
     :param polled: whether --watch polls instead of waiting for the replicated state to change. Set
         it if the output comes from outside that state.
     :param option_groups: the headings under which the help lists the command's options.
+    :param extra_options: the names and annotations of the options that the coroutine receives in
+        its ``**`` parameter, unless it declares them itself. Their default is None.
     """
 
     def register(
@@ -92,6 +96,7 @@ def command(
             watchable,
             polled,
             option_groups or {},
+            extra_options or {},
         )
         return body
 
@@ -150,7 +155,9 @@ def _signature(definition: _Definition) -> inspect.Signature:
     The result is the coroutine's signature plus the shared options. A typer Context replaces the
     Session parameter.
     """
-    signature = inspect.signature(definition.body, eval_str=True)
+    signature = _with_extra_options(
+        inspect.signature(definition.body, eval_str=True), definition.extra_options
+    )
     parameters = list(signature.parameters.values())[1:]
     if pairs.LABEL in signature.parameters:
         label_index = list(signature.parameters).index(pairs.LABEL)
@@ -166,6 +173,20 @@ def _signature(definition: _Definition) -> inspect.Signature:
     return signature.replace(
         parameters=[context, *parameters, *extra, *_SHARED_OPTIONS], return_annotation=None
     )
+
+
+def _with_extra_options(
+    signature: inspect.Signature, options: Mapping[str, object]
+) -> inspect.Signature:
+    """Replace the ``**`` parameter with `options`, which follow the required parameters."""
+    named = [item for item in signature.parameters.values() if item.kind is not item.VAR_KEYWORD]
+    required = sum(item.default is item.empty for item in named)
+    added = [
+        inspect.Parameter(name, _POSITIONAL, annotation=annotation, default=None)
+        for name, annotation in options.items()
+        if name not in signature.parameters
+    ]
+    return signature.replace(parameters=[*named[:required], *added, *named[required:]])
 
 
 def _shared_option(name: str, annotation: object, default: object) -> inspect.Parameter:

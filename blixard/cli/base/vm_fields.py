@@ -1,8 +1,9 @@
-"""Defines the options for a VM's fields, with help texts from `blixard.model.vm_fields`."""
+"""Defines the options for a VM's fields. Most are derived from `blixard.model.vm_fields`."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 import typer
@@ -17,13 +18,22 @@ from blixard.cli.base.values import (
     size_mib,
     text_file,
 )
-from blixard.model.ha import HaMode, OnCrash
-from blixard.model.image import ImageStreaming
+from blixard.model.hardware import DiskBus, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.syntax.parse import name_list
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.syntax.validate import vm_spec
-from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
-from blixard.model.vm_fields import BY_NAME, Change, FieldType
+from blixard.model.vm import VmSpec
+from blixard.model.vm_fields import (
+    BY_NAME,
+    CITED_BY_NAME,
+    SETTINGS,
+    Change,
+    Field,
+    FieldType,
+    Group,
+    Kind,
+)
 
 _EXAMPLES = {
     "memory_mib": "--memory 2GiB",
@@ -33,31 +43,39 @@ _EXAMPLES = {
 }
 _CHANGE_NOTES = {Change.REBOOT: "Changes take effect at the next start."}
 
-_FLAGS = {
-    "autostart_order": "--autostart-order",
-    "max_memory_mib": "--max-memory",
-    "max_vcpus": "--max-vcpus",
-    "memory_mib": "--memory",
-    "vcpus": "--vcpus",
-}
+_FLAGS = {field.name: f"--{field.flag_name}" for field in CITED_BY_NAME}
 """Maps each API field name that appears in a field's description to its command-line option."""
 _FIELD_NAME = re.compile(rf"(?<![\w-])(?:{'|'.join(_FLAGS)})\b")
-OPTION_GROUPS = {
-    "Identity options": "--name --description --label --labels --no-labels --tenant",
-    "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
-    "Storage options": "--image --image-streaming --pool --disk --volume --no-volumes --cdrom "
-    "--snapshot",
-    "Network options": "--nic --no-nics --network --security-group",
-    "I/O limit options": "--disk-rate-limit --disk-iops-limit --network-rate-limit",
-    "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
-    "--network-config",
-    "Hardware options": "--firmware --graphics --os --disk-bus --nic-model --clock --tpm "
-    "--secure-boot --hyperv --drivers",
-    "Placement options": "--node --home --apart --together --prefer-apart --prefer-together "
+_KIND_ARGUMENTS: dict[Kind, dict[str, Any]] = {
+    Kind.PLAIN: {},
+    Kind.SIZE: {"metavar": "SIZE", "parser": size_mib},
+    Kind.DURATION: {"metavar": "TIME", "parser": seconds},
+    Kind.SECONDS: {"metavar": "TIME", "parser": seconds},
+    Kind.BYTE_RATE: {"metavar": "SIZE", "parser": mib_per_second},
+    Kind.BIT_RATE: {"metavar": "RATE", "parser": mbit_per_second},
+    Kind.DOCUMENT: {"metavar": "FILE", "parser": text_file},
+    Kind.HOSTNAME: {"metavar": "NAME"},
+    Kind.IMAGE: {"metavar": "IMAGE", "autocompletion": image_references},
+    Kind.POOL: {"metavar": "POOL", "autocompletion": pool_names},
+    Kind.SECURITY_GROUP: {"metavar": "GROUP"},
+}
+_METAVARS = {FieldType.STRING: "TEXT", FieldType.INTEGER: "N", FieldType.NAME_LIST: "NAME"}
+_BY_PARAMETER = {field.flag_name.replace("-", "_"): field for field in SETTINGS}
+_OTHER_FLAGS = {
+    Group.IDENTITY: "--name --label --labels --no-labels --tenant",
+    Group.CPU_AND_MEMORY: "--platform",
+    Group.STORAGE: "--volume --no-volumes --snapshot",
+    Group.NETWORK: "--nic --no-nics --network",
+    Group.FIRST_BOOT: "--ssh-key --password --packages",
+    Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
-    "Replication and backup options": "--copies --copy-every --quiesce-replicas --quiesce-backups",
-    "High availability options": "--ha --max-loss --on-crash",
-    "Start options": "--start --autostart --autostart-order --autostart-delay",
+    Group.REPLICATION: "--copies --copy-every",
+    Group.START: "--start",
+}
+OPTION_GROUPS = {
+    f"{group} options": _OTHER_FLAGS.get(group, "")
+    + "".join(f" --{field.flag_name}" for field in SETTINGS if field.group is group)
+    for group in Group
 }
 """The headings of the help, for the commands that create or change a VM."""
 
@@ -80,46 +98,65 @@ def field_help(name: str) -> str:
     return _FIELD_NAME.sub(lambda match: _FLAGS[match[0]], " ".join(parts))
 
 
-def _size_option(name: str) -> Any:
-    return typer.Option(parser=size_mib, metavar="SIZE", help=field_help(name))
+def _option(name: str) -> Any:
+    field = BY_NAME[name]
+    flags, help_text = f"--{field.flag_name}", field_help(name)
+    arguments: dict[str, Any] = {
+        "metavar": _METAVARS.get(field.type),
+        **_KIND_ARGUMENTS[field.kind],
+    }
+    if field.type is FieldType.BOOLEAN:
+        flags += f"/--no-{field.flag_name}"
+    if field.type is FieldType.NAME_LIST:
+        help_text += f" Repeat the option for each {arguments['metavar'].lower()}; '' for none."
+    if field.kind is Kind.DOCUMENT and field.secret:
+        help_text += " Use - to read standard input."
+    return typer.Option(flags, help=help_text, show_default=False, **arguments)
 
 
-ImageName = Annotated[
-    str,
-    typer.Option(
-        "--image",
-        metavar="IMAGE",
-        help=field_help("image"),
-        autocompletion=image_references,
-    ),
-]
-Vcpus = Annotated[int | None, typer.Option("--vcpus", metavar="N", help=field_help("vcpus"))]
-Memory = Annotated[int | None, _size_option("memory_mib")]
-Disk = Annotated[int | None, _size_option("disk_mib")]
-Description = Annotated[
-    str | None, typer.Option("--description", metavar="TEXT", help=field_help("description"))
-]
+def _annotation(field: Field) -> object:
+    value_type: Any = list[str] if field.type is FieldType.NAME_LIST else type(field.empty)
+    return Annotated[value_type | None, _option(field.name)]
+
+
+CREATE_OPTIONS = {name: _annotation(field) for name, field in _BY_PARAMETER.items()}
+"""The option of each setting, as `extra_options` of a command."""
+UPDATE_OPTIONS = {
+    name: option
+    for name, option in CREATE_OPTIONS.items()
+    if _BY_PARAMETER[name].change is not Change.NEVER
+}
+
+
+def setting_values(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Convert the arguments for CREATE_OPTIONS or UPDATE_OPTIONS to fields of VmSpec."""
+    return {
+        _BY_PARAMETER[name].name: _names(value) if isinstance(value, list) else value
+        for name, value in arguments.items()
+    }
+
+
+def _names(texts: list[str]) -> tuple[str, ...]:
+    return tuple(name for text in texts for name in name_list(text) if name)
+
+
+# For commands that read a setting themselves, or accept only a few settings.
+ImageName = Annotated[str, _option("image")]
+Vcpus = Annotated[int | None, _option("vcpus")]
+Memory = Annotated[int | None, _option("memory_mib")]
+Disk = Annotated[int | None, _option("disk_mib")]
+Description = Annotated[str | None, _option("description")]
+Hostname = Annotated[str | None, _option("hostname")]
+UserData = Annotated[str | None, _option("user_data")]
+NetworkConfig = Annotated[str | None, _option("network_config")]
+PoolOption = Annotated[str | None, _option("pool")]
+Bus = Annotated[DiskBus | None, _option("disk_bus")]
+Model = Annotated[NicModel | None, _option("nic_model")]
+Tpm = Annotated[bool | None, _option("tpm")]
+
 Labels = Annotated[
     list[str] | None,
     typer.Option("--label", metavar="KEY=VALUE", help=f"{field_help('labels')} Repeatable."),
-]
-Hostname = Annotated[
-    str | None, typer.Option("--hostname", metavar="NAME", help=field_help("hostname"))
-]
-UserData = Annotated[
-    str | None,
-    typer.Option(
-        "--user-data",
-        parser=text_file,
-        metavar="FILE",
-        help=f"{field_help('user_data')} Use - to read standard input.",
-    ),
-]
-NetworkConfig = Annotated[
-    str | None,
-    typer.Option(
-        "--network-config", parser=text_file, metavar="FILE", help=field_help("network_config")
-    ),
 ]
 Volumes = Annotated[
     list[str] | None,
@@ -128,92 +165,6 @@ Volumes = Annotated[
         metavar="NAME[,size=SIZE][,read-only]",
         help=f"{field_help('disks')} Repeatable. Example: --volume data,size=10GiB.",
         autocompletion=volume_names,
-    ),
-]
-Cdrom = Annotated[
-    str | None,
-    typer.Option(
-        "--cdrom", metavar="IMAGE", help=field_help("cdrom"), autocompletion=image_references
-    ),
-]
-
-
-BootFirmware = Annotated[
-    Firmware | None, typer.Option("--firmware", help=field_help("firmware"), show_default=False)
-]
-GraphicsOption = Annotated[
-    Graphics | None, typer.Option("--graphics", help=field_help("graphics"), show_default=False)
-]
-MaxVcpus = Annotated[
-    int | None, typer.Option("--max-vcpus", metavar="N", help=field_help("max_vcpus"))
-]
-MaxMemory = Annotated[
-    int | None,
-    typer.Option(
-        "--max-memory", parser=size_mib, metavar="SIZE", help=field_help("max_memory_mib")
-    ),
-]
-AutostartOption = Annotated[
-    Autostart | None, typer.Option("--autostart", help=field_help("autostart"), show_default=False)
-]
-StartOrder = Annotated[
-    int | None,
-    typer.Option("--autostart-order", metavar="N", help=field_help("autostart_order")),
-]
-StartDelay = Annotated[
-    int | None,
-    typer.Option(
-        "--autostart-delay",
-        parser=seconds,
-        metavar="TIME",
-        help=field_help("autostart_delay_seconds"),
-    ),
-]
-Ha = Annotated[HaMode | None, typer.Option("--ha", help=field_help("ha"), show_default=False)]
-MaxLoss = Annotated[
-    int | None,
-    typer.Option("--max-loss", parser=seconds, metavar="TIME", help=field_help("max_loss_seconds")),
-]
-OnCrashOption = Annotated[
-    OnCrash | None, typer.Option("--on-crash", help=field_help("on_crash"), show_default=False)
-]
-PoolOption = Annotated[
-    str | None,
-    typer.Option("--pool", metavar="POOL", help=field_help("pool"), autocompletion=pool_names),
-]
-ImageStreamingOption = Annotated[
-    ImageStreaming | None,
-    typer.Option("--image-streaming", help=field_help("image_streaming"), show_default=False),
-]
-DiskRateLimit = Annotated[
-    int | None,
-    typer.Option(
-        "--disk-rate-limit",
-        parser=mib_per_second,
-        metavar="SIZE",
-        help=field_help("disk_limit_mib_per_second"),
-    ),
-]
-DiskIopsLimit = Annotated[
-    int | None, typer.Option("--disk-iops-limit", metavar="N", help=field_help("disk_limit_iops"))
-]
-NetworkRateLimit = Annotated[
-    int | None,
-    typer.Option(
-        "--network-rate-limit",
-        parser=mbit_per_second,
-        metavar="RATE",
-        help=field_help("network_limit_mbit_per_second"),
-    ),
-]
-
-
-SecurityGroups = Annotated[
-    list[str] | None,
-    typer.Option(
-        "--security-group",
-        metavar="GROUP",
-        help=f"{field_help('security_groups')} Repeat the option for each group; '' for none.",
     ),
 ]
 Apart = Annotated[
@@ -294,3 +245,14 @@ def spec_from_options(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
     spec = VmSpec(**fields)
     vm_spec(spec, frozenset(fields))
     return spec, tuple(name for name in fields if name != "name")
+
+
+def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the fields in `mask` that the user explicitly set to their default value.
+
+    The daemon cannot tell such a field from an omitted one, so it would replace the value with the
+    preset for the guest OS. To prevent that, the request that creates the VM lists these fields.
+    """
+    if spec.os is GuestOs.OTHER and not spec.secure_boot:
+        return ()
+    return tuple(name for name in mask if getattr(spec, name) == BY_NAME[name].empty)

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 
 from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.views import ha as ha_views
-from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
+from blixard.model import ha, io_limits, quiesce
 from blixard.model.cluster import Member, MemberState, Token
 from blixard.model.image import Image, ImageStreaming
 from blixard.model.placement import GROUPS, PlacementSpec
@@ -20,7 +20,17 @@ from blixard.model.requests import (
     ImageTransfer,
 )
 from blixard.model.syntax.sizes import format_bytes, format_mib
-from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, Vm, VmSpec
+from blixard.model.vm import Autostart, DiskSpec, NicSpec, Vm, VmSpec
+from blixard.model.vm_fields import SETTINGS, Kind
+
+_SETTINGS_WITH_OWN_ROW = {
+    *("description", "image", "image_streaming", "pool", "disk_mib", "cdrom", "security_groups"),
+    *("vcpus", "max_vcpus", "memory_mib", "max_memory_mib", "hostname"),
+    *("autostart", "autostart_order", "autostart_delay_seconds"),
+    *ha.FIELDS,
+    *io_limits.FIELDS,
+    *quiesce.FIELDS,
+}
 
 
 def vm_table(vms: Sequence[Vm]) -> str:
@@ -80,9 +90,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("security groups", ", ".join(spec.security_groups)),
             ("I/O limits", _format_io_limits(spec)),
             ("hostname", spec.hostname),
-            ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
-            ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
-            *hardware.details(spec),
+            *_plain_settings(spec),
             ("autostart", _format_autostart(spec)),
             *((name.replace("_", " "), value) for name, value in _placement_rows(spec.placement)),
             *replication_views.details(vm),
@@ -96,6 +104,20 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("created", format_time(vm.created_at_ms) if exists else ""),
         )
     )
+
+
+def _plain_settings(spec: VmSpec) -> Iterator[tuple[str, str]]:
+    """Yield the settings that differ from their defaults and that no other row shows."""
+    for field in SETTINGS:
+        value = getattr(spec, field.name)
+        is_hidden = field.secret or field.kind is Kind.DOCUMENT
+        if is_hidden or value == field.empty or field.name in _SETTINGS_WITH_OWN_ROW:
+            continue
+        if isinstance(value, bool):
+            value = "yes" if value else "no"
+        elif isinstance(value, tuple):
+            value = ", ".join(value)
+        yield field.option_name.replace("_", " "), f"{value} {field.unit}".rstrip()
 
 
 def _placement_rows(placement: PlacementSpec) -> Iterator[tuple[str, str]]:

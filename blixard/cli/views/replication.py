@@ -8,8 +8,6 @@ from typing import Annotated
 import typer
 
 from blixard.cli.base.values import seconds
-from blixard.cli.base.vm_fields import field_help
-from blixard.model.quiesce import Quiesce
 from blixard.model.standby import COPIES_MAX, Protect, Standby
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
@@ -33,12 +31,6 @@ ReplicationInterval = Annotated[
         help="Replication interval. A failover loses the writes since the last replication. "
         "Implies --copies 1 for a VM without replicas. Default in vm create: 1m.",
     ),
-]
-QuiesceReplicas = Annotated[
-    Quiesce | None, typer.Option("--quiesce-replicas", help=field_help("quiesce_replicas"))
-]
-QuiesceBackups = Annotated[
-    Quiesce | None, typer.Option("--quiesce-backups", help=field_help("quiesce_backups"))
 ]
 
 

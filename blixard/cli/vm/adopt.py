@@ -14,7 +14,6 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import mapping
 from blixard.cli.base.wait import Start, Timeout, Wait, start_targets, wait_for_vm
-from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_details, vm_line
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
@@ -69,8 +68,8 @@ async def adopt(
     user_data: vm_fields.UserData = None,
     network_config: vm_fields.NetworkConfig = None,
     network: Networks = None,
-    disk_bus: hardware.Bus = None,
-    nic_model: hardware.Model = None,
+    disk_bus: vm_fields.Bus = None,
+    nic_model: vm_fields.Model = None,
     dry_run: DryRun = False,
     start: Start = False,
     wait: Wait = True,

@@ -13,7 +13,6 @@ from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.base.wait import Wait, start_targets
-from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm.query import Name
 from blixard.model.syntax.validate import vm_name
@@ -61,7 +60,7 @@ async def clone(
     hostname: vm_fields.Hostname = None,
     user_data: vm_fields.UserData = None,
     network_config: vm_fields.NetworkConfig = None,
-    tpm: hardware.Tpm = None,
+    tpm: vm_fields.Tpm = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the clone.")] = False,
     wait: Wait = True,
     wait_timeout: CloneTimeout = None,

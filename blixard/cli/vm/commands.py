@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from msgspec.structs import replace
@@ -23,7 +23,6 @@ from blixard.cli.base.wait import (
     wait_for_vm,
 )
 from blixard.cli.guest.console import Follow, Tail, write_log
-from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm import cloud_init
@@ -42,39 +41,18 @@ FIRST_BOOT_NOTE = (
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
 
 
-@command("vm create", option_groups=vm_fields.OPTION_GROUPS)
+@command("vm create", option_groups=vm_fields.OPTION_GROUPS, extra_options=vm_fields.CREATE_OPTIONS)
 async def create(
     session: Session,
+    /,
     name: NewName,
     image: vm_fields.ImageName,
-    vcpus: vm_fields.Vcpus = None,
-    memory: vm_fields.Memory = None,
-    disk: vm_fields.Disk = None,
-    description: vm_fields.Description = None,
     label: vm_fields.Labels = None,
-    hostname: vm_fields.Hostname = None,
     ssh_key: cloud_init.SshKeys = None,
     password: cloud_init.Password = None,
     packages: cloud_init.Packages = None,
     user_data: vm_fields.UserData = None,
-    network_config: vm_fields.NetworkConfig = None,
-    firmware: vm_fields.BootFirmware = None,
-    graphics: vm_fields.GraphicsOption = None,
-    os: hardware.Os = None,
-    disk_bus: hardware.Bus = None,
-    nic_model: hardware.Model = None,
-    clock: hardware.Clock = None,
-    tpm: hardware.Tpm = None,
-    secure_boot: hardware.SecureBoot = None,
-    hyperv: hardware.Hyperv = None,
-    drivers: hardware.Drivers = None,
-    max_vcpus: vm_fields.MaxVcpus = None,
-    max_memory: vm_fields.MaxMemory = None,
     volume: vm_fields.Volumes = None,
-    cdrom: vm_fields.Cdrom = None,
-    autostart: vm_fields.AutostartOption = None,
-    autostart_order: vm_fields.StartOrder = None,
-    autostart_delay: vm_fields.StartDelay = None,
     apart: vm_fields.Apart = None,
     together: vm_fields.Together = None,
     prefer_apart: vm_fields.PreferApart = None,
@@ -82,17 +60,6 @@ async def create(
     node_label: vm_fields.NodeLabels = None,
     copies: replication_views.ReplicaCount = None,
     copy_every: replication_views.ReplicationInterval = None,
-    quiesce_replicas: replication_views.QuiesceReplicas = None,
-    quiesce_backups: replication_views.QuiesceBackups = None,
-    ha: vm_fields.Ha = None,
-    max_loss: vm_fields.MaxLoss = None,
-    on_crash: vm_fields.OnCrashOption = None,
-    pool: vm_fields.PoolOption = None,
-    image_streaming: vm_fields.ImageStreamingOption = None,
-    disk_rate_limit: vm_fields.DiskRateLimit = None,
-    disk_iops_limit: vm_fields.DiskIopsLimit = None,
-    network_rate_limit: vm_fields.NetworkRateLimit = None,
-    security_group: vm_fields.SecurityGroups = None,
     start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -114,6 +81,7 @@ async def create(
             help="Show which node would be chosen, and why not the others. Create nothing.",
         ),
     ] = False,
+    **settings: Any,
 ) -> None:
     """Create a VM from an image and start it.
 
@@ -129,45 +97,13 @@ async def create(
     spec, mask = vm_fields.spec_from_options(
         name=name,
         image=image,
-        vcpus=vcpus,
-        memory_mib=memory,
-        disk_mib=disk,
-        description=description,
         labels=mapping(label, "--label") if label else None,
-        hostname=hostname,
         user_data=cloud_init.build_user_data(name, user_data, ssh_key, password, packages),
-        network_config=network_config,
         nics=_requested_nics(nic),
-        firmware=firmware,
-        graphics=graphics,
-        os=os,
-        disk_bus=disk_bus,
-        nic_model=nic_model,
-        clock=clock,
-        tpm=tpm,
-        secure_boot=secure_boot,
-        hyperv=hyperv,
-        drivers=drivers,
-        max_vcpus=max_vcpus,
-        max_memory_mib=max_memory,
         disks=disks(volume) if volume else None,
-        cdrom=cdrom,
-        autostart=autostart,
-        autostart_order=autostart_order,
-        autostart_delay_seconds=autostart_delay,
         placement=vm_fields.placement(apart, together, prefer_apart, prefer_together, node_label),
         protect=replication_views.replication_settings(copies, copy_every),
-        quiesce_replicas=quiesce_replicas,
-        quiesce_backups=quiesce_backups,
-        ha=ha,
-        max_loss_seconds=max_loss,
-        on_crash=on_crash,
-        pool=pool,
-        image_streaming=image_streaming,
-        disk_limit_mib_per_second=disk_rate_limit,
-        disk_limit_iops=disk_iops_limit,
-        network_limit_mbit_per_second=network_rate_limit,
-        security_groups=tuple(filter(None, security_group)) if security_group else None,
+        **vm_fields.setting_values(settings),
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -175,7 +111,7 @@ async def create(
         return
     power, goal = start_targets(start)
     with vm_spinner(session, f"creating {name}", name):
-        given = hardware.explicit_default_fields(spec, mask)
+        given = vm_fields.explicit_default_fields(spec, mask)
         vm = await session.client.create_vm(
             spec, power=power, tenant=tenant, on_node=node, given=given
         )
@@ -183,40 +119,21 @@ async def create(
     session.show_result(vm, vm_line(vm))
 
 
-@command("vm update", option_groups=vm_fields.OPTION_GROUPS)
+@command("vm update", option_groups=vm_fields.OPTION_GROUPS, extra_options=vm_fields.UPDATE_OPTIONS)
 async def update(
     session: Session,
+    /,
     name: Name,
-    vcpus: vm_fields.Vcpus = None,
-    memory: vm_fields.Memory = None,
-    disk: vm_fields.Disk = None,
-    description: vm_fields.Description = None,
     label: vm_fields.Labels = None,
     no_labels: Annotated[bool, typer.Option("--no-labels", help="Remove all labels.")] = False,
     nic: Nics = None,
     no_nics: Annotated[
         bool, typer.Option("--no-nics", help="Remove all network interfaces.")
     ] = False,
-    firmware: vm_fields.BootFirmware = None,
-    graphics: vm_fields.GraphicsOption = None,
-    os: hardware.Os = None,
-    disk_bus: hardware.Bus = None,
-    nic_model: hardware.Model = None,
-    clock: hardware.Clock = None,
-    tpm: hardware.Tpm = None,
-    secure_boot: hardware.SecureBoot = None,
-    hyperv: hardware.Hyperv = None,
-    drivers: hardware.Drivers = None,
-    max_vcpus: vm_fields.MaxVcpus = None,
-    max_memory: vm_fields.MaxMemory = None,
     volume: vm_fields.Volumes = None,
     no_volumes: Annotated[
         bool, typer.Option("--no-volumes", help="Detach all volumes. The volumes are not deleted.")
     ] = False,
-    cdrom: vm_fields.Cdrom = None,
-    autostart: vm_fields.AutostartOption = None,
-    autostart_order: vm_fields.StartOrder = None,
-    autostart_delay: vm_fields.StartDelay = None,
     apart: vm_fields.Apart = None,
     together: vm_fields.Together = None,
     prefer_apart: vm_fields.PreferApart = None,
@@ -224,17 +141,6 @@ async def update(
     node_label: vm_fields.NodeLabels = None,
     copies: replication_views.ReplicaCount = None,
     copy_every: replication_views.ReplicationInterval = None,
-    quiesce_replicas: replication_views.QuiesceReplicas = None,
-    quiesce_backups: replication_views.QuiesceBackups = None,
-    ha: vm_fields.Ha = None,
-    max_loss: vm_fields.MaxLoss = None,
-    on_crash: vm_fields.OnCrashOption = None,
-    pool: vm_fields.PoolOption = None,
-    image_streaming: vm_fields.ImageStreamingOption = None,
-    disk_rate_limit: vm_fields.DiskRateLimit = None,
-    disk_iops_limit: vm_fields.DiskIopsLimit = None,
-    network_rate_limit: vm_fields.NetworkRateLimit = None,
-    security_group: vm_fields.SecurityGroups = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -260,6 +166,7 @@ async def update(
         str,
         typer.Option(metavar="TENANT", help="Transfer the VM and its volumes to this tenant."),
     ] = "",
+    **settings: Any,
 ) -> None:
     """Change a VM's settings.
 
@@ -286,43 +193,13 @@ async def update(
     labels = mapping(label, "--label") if label or no_labels else None
     spec, mask = vm_fields.spec_from_options(
         name=name,
-        vcpus=vcpus,
-        memory_mib=memory,
-        disk_mib=disk,
-        description=description,
         labels=labels,
         nics=_requested_nics(nic, no_nics),
-        firmware=firmware,
-        graphics=graphics,
-        os=os,
-        disk_bus=disk_bus,
-        nic_model=nic_model,
-        clock=clock,
-        tpm=tpm,
-        secure_boot=secure_boot,
-        hyperv=hyperv,
-        drivers=drivers,
-        max_vcpus=max_vcpus,
-        max_memory_mib=max_memory,
         disks=disks(volume) if volume or no_volumes else None,
-        cdrom=cdrom,
-        autostart=autostart,
-        autostart_order=autostart_order,
-        autostart_delay_seconds=autostart_delay,
         user_data=user_data,
         placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),
         protect=replication_views.replication_settings(copies, copy_every),
-        quiesce_replicas=quiesce_replicas,
-        quiesce_backups=quiesce_backups,
-        ha=ha,
-        max_loss_seconds=max_loss,
-        on_crash=on_crash,
-        pool=pool,
-        image_streaming=image_streaming,
-        disk_limit_mib_per_second=disk_rate_limit,
-        disk_limit_iops=disk_iops_limit,
-        network_limit_mbit_per_second=network_rate_limit,
-        security_groups=tuple(filter(None, security_group)) if security_group else None,
+        **vm_fields.setting_values(settings),
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter(

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import msgspec
 
+from blixard.model.vm_fields import FIELDS
+
 _EMPTY_REQUEST_SUFFIXES = (
     b',"expect_revision":0}',
     b',"pool":""}',
@@ -45,21 +47,21 @@ _EMPTY_REQUEST_SUFFIXES = (
 
 Newer fields are always encoded last.
 """
-_EMPTY_SPEC_SUFFIXES = (
-    b',"security_groups":[]}',
-    b',"pool":""}',
-    b',"streaming":false}',
-    b',"disk_limit_mib_per_second":0,"disk_limit_iops":0,"network_limit_mbit_per_second":0}',
-    b',"image_streaming":"inherit"}',
-    b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
-    b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
-    b',"protect":{"copies":0,"every_seconds":0}}',
-    b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'
-    b'"secure_boot":false,"hyperv":false,"drivers":""}',
-    b',"placement":{"apart":[],"together":[],"prefer_apart":[],"prefer_together":[],'
-    b'"node_labels":{}}}',
-    b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
-)
+_OMITTED_SEPARATELY = ("pool", "security_groups")
+"""Version 0.13.0 omits each of these fields independently of the others of its feature level."""
+
+
+def _empty_vm_suffixes() -> list[bytes]:
+    """Return the encoded empty VM fields of each feature level, newest first."""
+    batches: dict[int | str, dict[str, object]] = {}
+    for field in FIELDS:
+        if field.since_level > 1:
+            key = field.name if field.name in _OMITTED_SEPARATELY else field.since_level
+            batches.setdefault(key, {})[field.name] = field.empty
+    return [b"," + msgspec.json.encode(batch)[1:] for batch in reversed(batches.values())]
+
+
+_EMPTY_SPEC_SUFFIXES = (*_empty_vm_suffixes(), b',"streaming":false}')
 """The endings of encoded VM specs and image rules whose newer fields are empty, newest first."""
 _SPEC_FIELDS = ("spec", "rules")
 """The request fields that can hold a VM spec or image rules. These fields never hold a map."""

@@ -21,7 +21,7 @@ from blixard.model.syntax.parse import MAC_PATTERN
 from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.tenant import SHARED
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DiskSpec, NicSpec, VmSpec
-from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType
+from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType, Kind
 from blixard.model.volume import SIZE_MIB_MAX
 
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
@@ -470,11 +470,11 @@ def _field_rule(row: Field) -> Rule:
         return VM_NAME
     if row.name == "image":
         return Rule(image_reference, or_empty(IMAGE_REFERENCE.keywords))
-    if row.name in {"cdrom", "drivers"}:
+    if row.kind is Kind.IMAGE:
         return optional(IMAGE_REFERENCE)
-    if row.name == "pool":
+    if row.kind is Kind.POOL:
         return optional(VM_NAME)
-    if row.name == "hostname":
+    if row.kind is Kind.HOSTNAME:
         return optional(_string_rule(hostname, _DNS_NAME.pattern))
     if row.type is FieldType.STRING_MAP:
         return string_maps(row.maximum)
@@ -493,12 +493,21 @@ def _field_rule(row: Field) -> Rule:
         return Rule(partial(_check_integer, row), or_empty(limits, 0) if row.minimum else limits)
     if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
         return NO_RULE  # JSON and protobuf decoding already reject other values
-    if row.name in {"user_data", "network_config"}:
+    if row.kind is Kind.DOCUMENT:
         return Rule(
             lambda value, field: _check_text(field, value, row.maximum, multiline=True),
             {"maxLength": row.maximum, "pattern": r"^[^\u0000]*$"},
         )
-    return line(row.maximum)
+    return _pattern_rule(row) if row.pattern else line(row.maximum)
+
+
+def _pattern_rule(row: Field) -> Rule:
+    def check(value: str, field: str) -> None:
+        text(field, value, row.maximum)
+        if value and not re.fullmatch(row.pattern, value):
+            raise invalid(field, f"{value!r} is not valid: expected a value such as {row.example}")
+
+    return Rule(check, {"maxLength": row.maximum, "pattern": f"^(?:{row.pattern})?$"})
 
 
 SPEC: Mapping[str, Rule] = {row.name: _field_rule(row) for row in FIELDS}

@@ -2,34 +2,12 @@
 
 from __future__ import annotations
 
-from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord
-from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import USER_NETWORK, VmSpec
+from blixard.model.vm_fields import required_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
-
-_EMPTY = VmSpec()
-_FIELD_LEVELS = {
-    "autostart": c.AUTOSTART_LEVEL,
-    "autostart_order": c.AUTOSTART_LEVEL,
-    "autostart_delay_seconds": c.AUTOSTART_LEVEL,
-    "placement": c.PLACEMENT_LEVEL,
-    **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
-    "protect": PROTECT_LEVEL,
-    **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
-    **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
-    "pool": c.POOLS_LEVEL,
-    "image_streaming": c.STREAMING_LEVEL,
-    **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
-    "security_groups": c.SECURITY_GROUPS_LEVEL,
-}
-"""For each spec field, the lowest feature level at which nodes can read the field.
-
-A feature level is a version of the commands in the replicated log.
-"""
 
 
 def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
@@ -45,10 +23,9 @@ def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
 
 def check_feature_level(state: ClusterState, spec: VmSpec) -> None:
     """Check that the cluster's feature level supports every field that the spec sets."""
-    for name, level in _FIELD_LEVELS.items():
-        is_set = getattr(spec, name) != getattr(_EMPTY, name)
-        if is_set and (reason := level_blocker(state, level)):
-            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{name}")
+    for field, level in required_levels(spec):
+        if reason := level_blocker(state, level):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
 
 
 def check_pool(state: ClusterState, spec: VmSpec, tenant: str) -> None:

@@ -11,13 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
-from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
+from blixard.model.vm_fields import required_levels
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -36,21 +35,6 @@ _FIELD_LEVELS = {
     "pool": c.POOLS_LEVEL,
     "expect_revision": REVISIONS_LEVEL,
 }
-_SPEC_FIELD_LEVELS = {
-    "autostart": c.AUTOSTART_LEVEL,
-    "autostart_order": c.AUTOSTART_LEVEL,
-    "autostart_delay_seconds": c.AUTOSTART_LEVEL,
-    "placement": c.PLACEMENT_LEVEL,
-    **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
-    "protect": PROTECT_LEVEL,
-    **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
-    **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
-    "pool": c.POOLS_LEVEL,
-    "image_streaming": c.STREAMING_LEVEL,
-    **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
-    "security_groups": c.SECURITY_GROUPS_LEVEL,
-}
-_EMPTY = VmSpec()
 
 
 def check_levels(state: ClusterState, request: Value, method_level: int) -> None:
@@ -76,9 +60,7 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec):
         return
-    for name, level in _SPEC_FIELD_LEVELS.items():
-        if getattr(spec, name) != getattr(_EMPTY, name):
-            yield f"spec.{name}", level
+    yield from required_levels(spec)
     for number, nic in enumerate(spec.nics):
         if nic.address:
             yield f"spec.nics[{number}].address", c.ADDRESSES_LEVEL

@@ -11,16 +11,16 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
+from blixard.model.replicated.commands import HARDWARE_LEVEL
 from blixard.model.replicated.records import ImageRecord, NodeRecord, TokenRecord, VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
-from blixard.model.vm_fields import BY_NAME, differing
+from blixard.model.vm_fields import BY_NAME, SETTINGS, FieldType, differing
 from blixard.model.volume import Volume, VolumeRecord, VolumeState
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import DeclaredVm
@@ -41,9 +41,8 @@ from blixard.state.replication import split_brains
 from blixard.state.vm import crashes, detached_volumes, disk_damage
 
 _EMPTY = VmSpec()
-_OMITTED_VALUES = {name: BY_NAME[name].default for name in (*hardware.FIELDS, *quiesce.FIELDS)} | {
-    name: getattr(_EMPTY, name)
-    for name in (*ha.FIELDS, "image_streaming", "pool", *io_limits.FIELDS)
+_OMITTED_VALUES = {
+    field.name: field.empty for field in SETTINGS if field.since_level >= HARDWARE_LEVEL
 }
 """Maps field names to default values. The YAML omits a listed field that has its default."""
 _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
@@ -190,7 +189,7 @@ def _spec_entry(name: str, value: Any) -> str:
         value = tuple(sorted(value.items()))
     elif name == "placement":
         value = _placement_pairs(value)
-    elif name == "security_groups":
+    elif BY_NAME[name].type is FieldType.NAME_LIST:
         return dump({name: list(value)}) if value else ""
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""

@@ -209,7 +209,7 @@ def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.Change
 
     A command can change `disk_mib` only if it also sets `disk_bytes`.
     """
-    if field.changes_from_level > command.level or (
+    if max(field.since_level, field.changes_from_level) > command.level or (
         field.name == "disk_mib" and not body.disk_bytes
     ):
         return True

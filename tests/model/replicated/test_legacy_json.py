@@ -6,7 +6,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.placement import PlacementSpec
@@ -63,8 +62,8 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
 def test_spec_without_newer_values_has_its_older_form() -> None:
     """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
-    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming", "pool"}
-    newest |= {*io_limits.FIELDS, "security_groups"}
+    names = VmSpec.__struct_fields__
+    newest = names[names.index("placement") + 1 :]
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))

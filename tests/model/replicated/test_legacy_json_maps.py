@@ -16,6 +16,21 @@ from blixard.schema.methods import METHODS
 REQUESTS = sorted({method.request for method in METHODS}, key=lambda cls: cls.__name__)
 SUFFIXES = (*legacy_json._EMPTY_REQUEST_SUFFIXES, *legacy_json._EMPTY_SPEC_SUFFIXES)
 LOOKALIKE_MAPS = [msgspec.json.decode(b'{"a":"b"' + suffix) for suffix in SUFFIXES]
+SPEC_SUFFIXES_OF_0_13 = (
+    b',"security_groups":[]}',
+    b',"pool":""}',
+    b',"streaming":false}',
+    b',"disk_limit_mib_per_second":0,"disk_limit_iops":0,"network_limit_mbit_per_second":0}',
+    b',"image_streaming":"inherit"}',
+    b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
+    b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
+    b',"protect":{"copies":0,"every_seconds":0}}',
+    b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'
+    b'"secure_boot":false,"hyperv":false,"drivers":""}',
+    b',"placement":{"apart":[],"together":[],"prefer_apart":[],"prefer_together":[],'
+    b'"node_labels":{}}}',
+    b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
+)
 
 
 def variants(kind: inspect.Type, maps: list[dict[str, Any]]) -> Iterator[Any]:
@@ -53,6 +68,10 @@ def encoded_by_0_13(data: bytes) -> bytes:
     for suffix in legacy_json._EMPTY_SPEC_SUFFIXES:
         data = data.replace(suffix, b"}")
     return data
+
+
+def test_the_field_table_yields_the_released_suffixes() -> None:
+    assert set(SPEC_SUFFIXES_OF_0_13) <= set(legacy_json._EMPTY_SPEC_SUFFIXES)
 
 
 @pytest.mark.parametrize("cls", REQUESTS)

@@ -9,7 +9,6 @@ import yaml
 from hypothesis import assume, given, reject, settings
 from msgspec.structs import asdict, replace
 
-from blixard.model import hardware, io_limits, quiesce
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
@@ -18,7 +17,7 @@ from blixard.model.replicated.records import ImageRecord, NodeRecord, VmReport
 from blixard.model.standby import Protect
 from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, VmState
-from blixard.model.vm_fields import FIELDS
+from blixard.model.vm_fields import FIELDS, SETTINGS
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields
@@ -181,18 +180,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
     if desired.state is DesiredState.ABSENT:
         assert actual.after is None
     elif (record := after.vm("web1")) is not None:
-        hidden = (
-            *hardware.FIELDS,
-            *quiesce.FIELDS,
-            "ha",
-            "max_loss_seconds",
-            "on_crash",
-            "pool",
-            "security_groups",
-            "image_streaming",
-            *io_limits.FIELDS,
-        )
-        defaults = {name: getattr(VmSpec(name="web1"), name) for name in hidden}
+        defaults = {row.name: row.empty for row in SETTINGS if row.since_level >= c.HARDWARE_LEVEL}
         shown = defaults | yaml.safe_load(vm_yaml(actual.after))  # default hardware is not shown
         for row in FIELDS:
             if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:

@@ -105,11 +105,11 @@ function CreateForm({ images, image }) {
     onDone: () => navigate(href("vms", name)),
   });
   const set = (/** @type {Draft} */ changes) => setDraft((old) => ({ ...old, ...changes }));
-  const props = { draft, set, defaults: change.dryRun.reply?.planned?.spec };
+  const props = { draft, set, isNew: true, defaults: change.dryRun.reply?.planned?.spec };
   const tenantProps = { label: "Tenant", name: "tenant", value: tenant, onChange: setTenant };
   return html`
     <${VmForm} change=${change} confirm="Create VM" cancel=${href("vms")}>
-      <${GeneralSection} draft=${draft} set=${set}>
+      <${GeneralSection} draft=${draft} set=${set} isNew>
         <div class="form-row">
           <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
           ${tenants.length === 0 && html`<${TextField} placeholder="default" ...${tenantProps} />`}
@@ -121,7 +121,7 @@ function CreateForm({ images, image }) {
           ${choiceField({ draft, set }, "image_streaming", "Streaming")}
         </div>
       <//>
-      <${ResourcesSection} ...${props} images=${images} isNew />
+      <${ResourcesSection} ...${props} images=${images} />
       <${IoLimitsSection} ...${props} />
       ${firstBoot.section}
       <${PlacementSection} ...${props}>

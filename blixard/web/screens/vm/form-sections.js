@@ -1,15 +1,16 @@
 // The sections that the form for a new VM and the form for an existing VM have in common.
 
 import { useCall } from "../../api/hooks.js";
+import { VM_FIELDS } from "../../api/vm-fields.js";
 import { Card, Checkbox, NumberField, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { parsePairs } from "../../lib/parse.js";
 import { useNodes } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
-import { CHOICES } from "./choices.js";
 import { NicRows, ParsedField, SizeField, VolumeRows } from "./form-fields.js";
 import { formatPairs, parseList } from "./form-request.js";
 
+/** @import { VmField } from "../../api/vm-fields.js" */
 /** @import { Draft } from "./form-request.js" */
 
 /**
@@ -17,6 +18,7 @@ import { formatPairs, parseList } from "./form-request.js";
  * @property {Draft} draft
  * @property {(changes: Draft) => void} set
  * @property {Draft} [defaults] For a new VM: the values that the cluster would choose for the undefined fields.
+ * @property {boolean} [isNew]
  * @property {Children} [children] Fields that only one of the forms has.
  */
 
@@ -38,11 +40,52 @@ export function bind({ draft, set, defaults }, field, fallback) {
 
 /**
  * @param {SectionProps} props
- * @param {keyof typeof CHOICES} field
+ * @param {keyof Draft} field
  * @param {string} label
  */
 export function choiceField(props, field, label) {
-  return html`<${SelectField} label=${label} options=${CHOICES[field]} ...${bind(props, field, CHOICES[field][0].value)} />`;
+  return html`<${SelectField} label=${label} options=${VM_FIELDS[field].choices} ...${bind(props, field, VM_FIELDS[field].empty)} />`;
+}
+
+/**
+ * @param {SectionProps} props
+ * @param {VmField} field
+ */
+function plainControl(props, { name, type, group, label, unit, empty }) {
+  const bound = { label, ...bind(props, name, empty) };
+  if (type === "choice") return choiceField(props, name, label);
+  if (type === "boolean") return html`<${Checkbox} ...${bound} />`;
+  if (type === "string") return html`<${TextField} ...${bound} />`;
+  if (type === "name_list") {
+    const { value, ...rest } = bound;
+    const initial = /** @type {string[]} */ (value).join(", ");
+    return html`<${ParsedField} hint="Separate the names with commas." initial=${initial} parse=${parseList} ...${rest} />`;
+  }
+  // The API writes an empty number as 0.
+  return html`
+    <${NumberField}
+      ...${bound}
+      unit=${unit}
+      placeholder=${group === "io_limits" ? "No limit" : "Default"}
+      value=${props.draft[name] || null}
+      onChange=${(/** @type {number | null} */ value) => bound.onChange(value ?? 0)}
+    />
+  `;
+}
+
+/**
+ * Returns the controls for the settings of some groups that declare a label, with one row for each type.
+ * @param {SectionProps} props
+ * @param {string[]} groups
+ */
+function plainRows(props, ...groups) {
+  const fields = groups
+    .flatMap((group) => Object.values(VM_FIELDS).filter((field) => field.group === group))
+    .filter(({ label, changeable }) => label && (changeable || props.isNew));
+  return [...new Set(fields.map(({ type }) => type))].map((type) => {
+    const controls = fields.filter((field) => field.type === type).map((field) => plainControl(props, field));
+    return html`<div class="form-row">${controls}</div>`;
+  });
 }
 
 /** @param {Schema<"Image">[]} images */
@@ -57,7 +100,7 @@ export function GeneralSection(props) {
     <${Card} title="General">
       <div class="stack">
         ${children}
-        <${TextField} label="Description" ...${bind(props, "description", "")} />
+        ${plainRows(props, "identity")}
         <${ParsedField}
           label="Labels"
           name="spec.labels"
@@ -74,7 +117,7 @@ export function GeneralSection(props) {
   `;
 }
 
-/** @param {SectionProps & {images: Schema<"Image">[], isNew?: boolean}} props A new VM has at least one interface. */
+/** @param {SectionProps & {images: Schema<"Image">[]}} props A new VM has at least one interface. */
 export function ResourcesSection(props) {
   const { draft, set, defaults, images, isNew = false } = props;
   const volumes = useCall("VolumeService/ListVolumes", {}).data?.volumes ?? [];
@@ -96,6 +139,7 @@ export function ResourcesSection(props) {
           />
           ${sizeField("memory_mib", "Memory")}${sizeField("disk_mib", "Root disk")}
         </div>
+        ${plainRows(props, "cpu_and_memory", "storage")}
         <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
         <${SelectField}
           label="CD-ROM"
@@ -125,42 +169,25 @@ export function ResourcesSection(props) {
           parse=${parseList}
           onChange=${(/** @type {string[]} */ security_groups) => set({ security_groups })}
         />
-      </div>
-    <//>
-  `;
-}
-
-/** @param {SectionProps} props An empty field means no limit, which the API writes as 0. */
-export function IoLimitsSection({ draft, set }) {
-  /**
-   * @param {"disk_limit_mib_per_second" | "disk_limit_iops" | "network_limit_mbit_per_second"} field
-   * @param {string} label
-   * @param {string} unit
-   */
-  const limit = (field, label, unit) => html`
-    <${NumberField}
-      label=${label}
-      name="spec.${field}"
-      unit=${unit}
-      min="0"
-      placeholder="No limit"
-      value=${draft[field] || null}
-      onChange=${(/** @type {number | null} */ value) => set({ [field]: value ?? 0 })}
-    />
-  `;
-  return html`
-    <${Card} title="I/O limits" subtitle="All disks share the disk limits. The network limit applies to each interface, and is not available on “user”.">
-      <div class="form-row">
-        ${limit("disk_limit_mib_per_second", "Disk rate", "MiB/s")}
-        ${limit("disk_limit_iops", "Disk operations", "IOPS")}
-        ${limit("network_limit_mbit_per_second", "Network rate", "Mbit/s")}
+        ${plainRows(props, "network")}
       </div>
     <//>
   `;
 }
 
 /** @param {SectionProps} props */
-export function PlacementSection({ draft: { placement }, set, children }) {
+export function IoLimitsSection(props) {
+  return html`
+    <${Card} title="I/O limits" subtitle="All disks share the disk limits. The network limit applies to each interface, and is not available on “user”.">
+      <div class="stack">${plainRows(props, "io_limits")}</div>
+    <//>
+  `;
+}
+
+/** @param {SectionProps} props */
+export function PlacementSection(props) {
+  const { set, children } = props;
+  const { placement } = props.draft;
   /** @type {(rule: "apart" | "together", label: string, hint: string) => Children} */
   const groups = (rule, label, hint) => html`
     <${ParsedField}
@@ -180,6 +207,7 @@ export function PlacementSection({ draft: { placement }, set, children }) {
           ${groups("apart", "Anti-affinity groups", "VMs in a group never share a host.")}
           ${groups("together", "Affinity groups", "VMs in a group share one host.")}
         </div>
+        ${plainRows(props, "placement")}
       </div>
     <//>
   `;
@@ -190,17 +218,8 @@ export function HardwareSection(props) {
   return html`
     <${Card} title="Hardware and start">
       <div class="stack">
-        <div class="form-row">
-          ${choiceField(props, "graphics", "Display")}${choiceField(props, "firmware", "Firmware")}
-          ${choiceField(props, "disk_bus", "Disk bus")}${choiceField(props, "nic_model", "Network card")}
-        </div>
-        <div class="form-row">
-          <${Checkbox} label="Secure boot" ...${bind(props, "secure_boot", false)} />
-          <${Checkbox} label="TPM 2.0" ...${bind(props, "tpm", false)} />
-        </div>
-        <div class="form-row">
-          ${choiceField(props, "autostart", "After a host boot")}${choiceField(props, "on_crash", "After a crash")}
-        </div>
+        ${plainRows(props, "hardware")}
+        ${plainRows(props, "start", "ha", "replication", "first_boot")}
         ${props.children}
       </div>
     <//>

@@ -1,13 +1,18 @@
+import { VM_FIELDS } from "../../api/vm-fields.js";
 import { href } from "../../app/router.js";
 import { UsageCharts } from "../../charts/usage.js";
 import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
 import { count, mib, number, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
-import { CHOICES } from "./choices.js";
 import { StreamingProgress } from "./streaming.js";
 
 /** @import { TabProps } from "./vm.js" */
+
+const SETTINGS_WITH_OWN_ROW = [
+  ...["description", "disk_bus", "firmware", "secure_boot", "tpm", "graphics", "autostart", "on_crash"],
+  ...["disk_limit_mib_per_second", "disk_limit_iops", "network_limit_mbit_per_second"],
+];
 
 /** @param {Children[]} lines */
 function list(lines) {
@@ -62,6 +67,29 @@ function describeIoLimits({ disk_limit_mib_per_second, disk_limit_iops, network_
   return list(limits.filter(Boolean));
 }
 
+/**
+ * @param {string} name
+ * @param {any} value
+ */
+function describeSetting(name, value) {
+  const { type, choices, unit } = VM_FIELDS[name];
+  if (type === "choice") return choices.find((choice) => choice.value === value)?.label ?? words(value);
+  if (type === "boolean") return value ? "Yes" : "No";
+  if (type === "integer") return `${number(value)} ${unit}`;
+  return type === "name_list" ? value.join(", ") : value;
+}
+
+/**
+ * Returns the settings with a label that differ from their defaults and that no other row shows.
+ * @param {Partial<Schema<"VmSpec">>} spec
+ */
+function plainSettings(spec) {
+  return Object.values(VM_FIELDS)
+    .filter(({ name, label }) => label && !SETTINGS_WITH_OWN_ROW.includes(name))
+    .filter(({ name, empty }) => String(spec[name] ?? empty) !== String(empty))
+    .map(({ name, label }) => [label, describeSetting(name, spec[name])]);
+}
+
 /** @param {TabProps} props */
 function Details({ vm }) {
   const { spec, status, node, home } = vm;
@@ -91,9 +119,7 @@ function Details({ vm }) {
 /** @param {TabProps} props */
 function Hardware({ vm: { spec, status, image } }) {
   const { vcpus = 0, max_vcpus = 0, memory_mib = 0, max_memory_mib = 0, disk_mib = 0, disks = [], nics = [] } = spec;
-  /** @param {keyof typeof CHOICES} field */
-  const choice = (field) =>
-    CHOICES[field].find(({ value }) => value === spec[field])?.label ?? words(spec[field] ?? "");
+  const choice = (/** @type {keyof typeof spec} */ field) => describeSetting(field, spec[field] ?? "");
   const features = [spec.secure_boot && "secure boot", spec.tpm && "TPM 2.0", spec.hyperv && "Hyper-V features"];
   const volumes = disks.map(
     ({ volume, size_mib, read_only }) =>
@@ -114,6 +140,7 @@ function Hardware({ vm: { spec, status, image } }) {
     ["Display", choice("graphics")],
     ["After a host boot", choice("autostart")],
     ["After a crash", choice("on_crash")],
+    ...plainSettings(spec),
   ];
   return html`<${Card} title="Hardware"><${Facts} items=${items} /><//>`;
 }

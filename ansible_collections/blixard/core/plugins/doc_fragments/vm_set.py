@@ -42,143 +42,13 @@ options:
           - paused
           - restarted
           - running
-      image: &id002
-        description:
-          - Image for the root disk, in the form V(name:version). Required for a new VM.
-        type: str
-      tenant: &id003
+      tenant: &id002
         description:
           - Tenant that owns the VM. The default for a new VM is the token's tenant, or V(default).
           - The task fails if the VM belongs to another tenant. Use O(blixard.core.blixard_vm#module:new_tenant)
             to transfer a VM. A clone belongs to the tenant of its source VM.
         type: str
-      vcpus: &id004
-        description:
-          - Number of virtual CPUs.
-          - An increase up to O(vms[].max_vcpus) is hot-plugged into a running guest. A decrease, or an
-            increase beyond that limit, takes effect at the next start.
-        type: int
-        aliases:
-          - cores
-      memory: &id005
-        description:
-          - Memory in MiB or with a unit, such as V(512MiB) or V(2GiB).
-          - If O(vms[].max_memory) is set, a change up to that limit applies to a running guest immediately.
-            This uses the guest's balloon driver, which Linux includes. Without O(vms[].max_memory), a
-            change takes effect at the next start.
-        type: str
-        aliases:
-          - memory_mib
-      max_vcpus: &id006
-        description:
-          - Maximum number of virtual CPUs that the guest can have without a restart. V(0) means the same
-            as O(vms[].vcpus). Changes take effect at the next start. Added in version 0.2.0.
-        type: int
-      max_memory: &id007
-        description:
-          - Maximum memory that the guest can have without a restart, in the same format as O(vms[].memory).
-            V(0) means the same as O(vms[].memory). The node must have this much memory. Changes take
-            effect at the next start. Added in version 0.2.0.
-        type: str
-        aliases:
-          - max_memory_mib
-      firmware: &id008
-        description:
-          - Boot firmware, which the image must support. Changes take effect at the next start. Added
-            in version 0.2.0.
-          - The default for a new VM is V(bios).
-        type: str
-        choices:
-          - bios
-          - uefi
-      graphics: &id009
-        description:
-          - The guest's display. With V(vnc), C(blixard vm display) connects a VNC viewer to the display,
-            and no port is opened on the node. Changes take effect at the next start. Added in version
-            0.2.0.
-          - The default for a new VM is V(none).
-        type: str
-        choices:
-          - none
-          - vnc
-      os: &id010
-        description:
-          - The guest operating system. A new Windows VM defaults to 2 CPUs, 4 GiB of memory, UEFI, a
-            display, SATA, e1000e, local time and Hyper-V features. V(windows-11) also defaults to a TPM
-            and secure boot. Other options override these defaults. On an existing VM, this option changes
-            no other setting.
-          - The default for a new VM is V(other).
-        type: str
-        choices:
-          - other
-          - linux
-          - windows-10
-          - windows-11
-          - windows-server
-      disk_bus: &id011
-        description:
-          - Bus of the root disk and the volumes. V(scsi) is virtio-scsi. V(sata) needs no guest driver,
-            but volumes can be attached only while the VM is stopped. Changes take effect at the next
-            start.
-          - The default for a new VM is V(virtio), unless O(vms[].os) selects another bus.
-        type: str
-        choices:
-          - virtio
-          - sata
-          - scsi
-      nic_model: &id012
-        description:
-          - Model of the network interfaces. Changes take effect at the next start.
-          - The default for a new VM is V(virtio), unless O(vms[].os) selects another model.
-        type: str
-        choices:
-          - virtio
-          - e1000
-          - e1000e
-          - vmxnet3
-          - rtl8139
-      clock: &id013
-        description:
-          - Time base of the hardware clock. V(local) uses the node's time zone. Changes take effect at
-            the next start.
-          - The default for a new VM is V(utc), unless O(vms[].os) selects local time.
-        type: str
-        choices:
-          - utc
-          - local
-      tpm: &id014
-        description:
-          - Add a TPM 2.0 device, whose keys stay with the VM. The guest gets the TPM at the next start.
-            A TPM cannot be removed.
-          - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
-            or V(false) to give it no TPM.
-        type: bool
-      secure_boot: &id015
-        description:
-          - Allow UEFI to start only boot loaders that are signed by Microsoft or Debian. The firmware
-            keeps separate variables, including boot entries, with and without secure boot. Changes take
-            effect at the next start.
-        type: bool
-      hyperv: &id016
-        description:
-          - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
-            take effect at the next start.
-        type: bool
-      drivers: &id017
-        description:
-          - Image with drivers for an installer, in the same format as O(vms[].cdrom). The image is inserted
-            into a second CD-ROM drive, which is added at the next start. The guest never boots from this
-            drive. An empty string ejects the image.
-        type: str
-      disk: &id018
-        description:
-          - Size of the root disk in MiB or with a unit, such as V(10GiB). The default is the size of
-            the image.
-          - The disk of an existing VM can grow but cannot shrink. A running guest sees the new size immediately.
-        type: str
-        aliases:
-          - disk_mib
-      nics: &id019
+      nics: &id003
         description:
           - The complete, ordered list of network interfaces. Interfaces that are not listed are removed.
             Interfaces are added, removed and reconnected while the VM runs. Removal requires the guest's
@@ -229,20 +99,12 @@ options:
                     V(0.0.0.0), requires the C(vm.forward_beyond_loopback) setting on the node.
                 type: str
                 default: 127.0.0.1
-      description: &id020
-        description:
-          - Free-form description of the VM.
-        type: str
-      labels: &id021
+      labels: &id004
         description:
           - The complete set of labels. Labels that are not listed are removed. Numbers are converted
             to strings.
         type: dict
-      hostname: &id022
-        description:
-          - Host name of the guest.
-        type: str
-      ssh_keys: &id023
+      ssh_keys: &id005
         description:
           - Public SSH keys to authorize for the image's default user. Each item is the text of one or
             more keys, or the path of a key file on the controller.
@@ -253,39 +115,19 @@ options:
             takes precedence.
         type: list
         elements: str
-      password: &id024
+      password: &id006
         description:
           - Password of the image's default user, in plain text or hashed with C(openssl passwd -6). The
             password is hashed on the controller, and is neither logged nor returned.
           - The password is intended for the console. Whether SSH accepts passwords depends on the image
             and on C(ssh_pwauth) in O(vms[].user_data).
         type: str
-      packages: &id025
+      packages: &id007
         description:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      user_data: &id026
-        description:
-          - Cloud-init user data, either a C(#cloud-config) document or a script. Applied at the first
-            boot.
-          - A mapping is converted to YAML that begins with C(#cloud-config). A mapping with the key C(ignition)
-            is converted to JSON.
-          - User data may contain secrets, so it is neither logged nor returned. The cluster stores it
-            encrypted and compares it by a keyed fingerprint.
-          - The user data of an existing VM can be changed. Cloud-init reads user data only at a first
-            boot. In a guest that has already booted, run C(cloud-init clean) and reboot.
-          - If cloud-init would be unable to parse the user data, the task prints a warning with the line
-            number.
-        type: str
-      network_config: &id027
-        description:
-          - Cloud-init network configuration, version 1 or 2, as a string or a mapping.
-          - By default, a VM with several interfaces uses DHCP on all of them, and a VM with one interface
-            uses the image's configuration.
-          - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
-        type: str
-      disks: &id028
+      disks: &id008
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -312,34 +154,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      cdrom: &id029
-        description:
-          - Raw image (an ISO file) in the CD-ROM drive, in the form V(name:version). An empty string
-            ejects the image.
-          - The guest boots from the CD-ROM if the root disk is not bootable.
-        type: str
-      autostart: &id030
-        description:
-          - Whether the VM starts when its host boots. V(previous) starts the VM if it was running before.
-          - The default for a new VM is V(previous).
-        type: str
-        choices:
-          - previous
-          - always
-          - never
-      autostart_order: &id031
-        description:
-          - Start order when the host boots. VMs with a lower number start first, and VMs with the same
-            number start together.
-          - The default for a new VM is V(0).
-        type: int
-      autostart_delay: &id032
-        description:
-          - When the host boots, VMs with a higher O(vms[].autostart_order) wait this many seconds after
-            this VM has started.
-          - The default for a new VM is V(0).
-        type: int
-      placement: &id033
+      placement: &id009
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM. Changing the rules does not migrate any VM.
@@ -375,7 +190,7 @@ options:
               - Labels that the node must have.
             type: dict
             default: {}
-      protect: &id034
+      protect: &id010
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -395,123 +210,18 @@ options:
                 interval (RPO).
             type: str
             default: 1m
-      quiesce_replicas: &id035
-        description:
-          - Whether the guest agent freezes the file systems for each replica update. V(auto) freezes
-            them if the guest agent responds, and backs off after a slow or failed freeze. With V(never),
-            replicas are crash-consistent.
-          - The default for a new VM is V(never).
-        type: str
-        choices:
-          - auto
-          - never
-        version_added: 0.11.0
-      quiesce_backups: &id036
-        description:
-          - Whether the guest agent freezes the file systems for a backup, as for O(vms[].quiesce_replicas).
-          - The default for a new VM is V(auto).
-        type: str
-        choices:
-          - auto
-          - never
-        version_added: 0.11.0
-      ha: &id037
-        description:
-          - High availability. With V(restart), the VM restarts on another node when its host fails or
-            loses the VM's storage.
-          - When its node has no quorum, a replicated guest is frozen. A guest on a shared pool is killed,
-            and its host is reset if the pool is unreachable too.
-          - V(restart) requires replicas (O(vms[].protect)) or a shared pool (O(vms[].pool)), three voters,
-            and a watchdog or a BMC that may cut the power. The task does not wait until the VM is protected;
-            see M(blixard.core.blixard_ha_info).
-          - The default for a new VM is V(none).
-        type: str
-        choices:
-          - none
-          - restart
-        version_added: 0.12.0
-      max_loss: &id038
-        description:
-          - Largest replication lag at which the VM fails over automatically, such as V(5m). An older
-            replica starts only through M(blixard.core.blixard_vm_recover).
-          - V(0), the default for a new VM, means two replication intervals plus 30 seconds.
-        type: str
-        version_added: 0.12.0
-      on_crash: &id039
-        description:
-          - What happens when QEMU dies or the guest panics. V(restart) starts the VM again on the same
-            node, with a delay that grows with each crash. A guest that shuts itself down stays off.
-          - The default for a new VM is V(stop).
-        type: str
-        choices:
-          - stop
-          - restart
-        version_added: 0.12.0
-      pool: &id040
-        description:
-          - Storage pool of the root disk and of the volumes that this task creates, or V(default) for
-            the node's data directory.
-          - A change moves the root disk in the background, also while the guest runs.
-        type: str
-        version_added: 0.13.0
-      image_streaming: &id041
-        description:
-          - Whether a new VM starts while its node is still fetching the image. Snapshots, backups, replication,
-            clones and migrations of the VM wait until the image has arrived.
-          - The default for a new VM is V(inherit), which follows O(blixard.core.blixard_cluster#module:images.streaming).
-        type: str
-        choices:
-          - inherit
-          - enabled
-          - disabled
-        version_added: 0.12.0
-      disk_rate_limit: &id042
-        description:
-          - Limit for the data that the guest reads and writes per second, on the root disk and all volumes
-            together, such as V(100MiB). A number without a unit means MiB per second.
-          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
-            limit.
-        type: str
-        version_added: 0.13.0
-      disk_iops_limit: &id043
-        description:
-          - Limit for the guest's read and write operations per second, on the root disk and all volumes
-            together.
-          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
-            limit.
-        type: int
-        version_added: 0.13.0
-      network_rate_limit: &id044
-        description:
-          - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
-            A number without a unit means Mbit per second.
-          - The task fails if an interface in O(vms[].nics) is on the network C(user), where no limit
-            can be enforced.
-          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
-            limit.
-        type: str
-        version_added: 0.13.0
-      security_groups: &id045
-        description:
-          - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
-            An empty list, the default for a new VM, means that the VM is not filtered.
-          - The task fails if an interface in O(vms[].nics) is on the network C(user) or on a VLAN trunk.
-          - A change applies to a running guest immediately.
-        type: list
-        elements: str
-        version_added: 0.13.0
-      force: &id046
+      force: &id011
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id047
+      stop_timeout: &id012
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id048
+      wait_for: &id013
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -530,11 +240,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id049
+      wait_for_console: &id014
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id050
+      node: &id015
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -545,7 +255,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id051
+      clone_of: &id016
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -558,62 +268,363 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id052
+      from_snapshot: &id017
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
+      description: &id018
+        description:
+          - Free-form description of the VM.
+        type: str
+      vcpus: &id019
+        description:
+          - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
+            Other changes take effect at the next start.
+          - The default for a new VM is V(1).
+        type: int
+        aliases:
+          - cores
+      memory: &id020
+        description:
+          - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
+            Other changes take effect at the next start.
+          - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
+          - A live change uses the guest's balloon driver, which Linux includes.
+        type: str
+        aliases:
+          - memory_mib
+      max_vcpus: &id021
+        description:
+          - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
+            at the next start.
+          - The default for a new VM is O(vms[].vcpus).
+          - V(0) means the same as O(vms[].vcpus).
+        type: int
+      max_memory: &id022
+        description:
+          - Maximum memory that the guest can have without a restart. The node must have this much memory.
+            Changes take effect at the next start.
+          - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(vms[].memory).
+          - V(0) means the same as O(vms[].memory).
+        type: str
+        aliases:
+          - max_memory_mib
+      image: &id023
+        description:
+          - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
+            the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
+            Cannot be changed later.'
+          - Required for a new VM.
+        type: str
+      disk: &id024
+        description:
+          - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
+            running guest sees the new size immediately.
+          - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is the image's
+            virtual size.
+        type: str
+        aliases:
+          - disk_mib
+      cdrom: &id025
+        description:
+          - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
+            Empty: no disc. The guest boots from the disc if its root disk is not bootable. A change applies
+            to a running guest immediately.'
+        type: str
+      image_streaming: &id026
+        description:
+          - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
+            inherit to follow the cluster''s image rules.'
+          - The default for a new VM is V(inherit).
+          - V(inherit) follows O(blixard.core.blixard_cluster#module:images.streaming). Snapshots, backups,
+            replication, clones and migrations of the VM wait until the image has arrived.
+        type: str
+        choices:
+          - inherit
+          - enabled
+          - disabled
+        version_added: 0.12.0
+      pool: &id027
+        description:
+          - Storage pool of the root disk and of new volumes; default is the node's data directory. A
+            change moves the root disk, also while the guest runs.
+          - The default for a new VM is the node's data directory.
+          - The disk moves in the background.
+        type: str
+        version_added: 0.13.0
+      security_groups: &id028
+        description:
+          - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
+            is not filtered. Not available on network 'user'.
+          - See M(blixard.core.blixard_security_group). An empty list removes all groups. A change applies
+            to a running guest immediately. The task also fails if an interface in O(vms[].nics) is on
+            a VLAN trunk.
+        type: list
+        elements: str
+        version_added: 0.13.0
+      disk_rate_limit: &id029
+        description:
+          - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
+            together. 0: no limit. A change applies to a running guest immediately.'
+          - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
+        type: str
+        version_added: 0.13.0
+      disk_iops_limit: &id030
+        description:
+          - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
+            together. 0: no limit. A change applies to a running guest immediately.'
+          - The default for a new VM is V(0).
+        type: int
+        version_added: 0.13.0
+      network_rate_limit: &id031
+        description:
+          - 'Limit for the rate of each network interface, in each direction. Not available on network
+            ''user''. 0: no limit. A change applies to a running guest immediately.'
+          - In Mbit per second or with a unit, such as V(100mbit) or V(1gbit). The default for a new VM
+            is V(0).
+        type: str
+        version_added: 0.13.0
+      hostname: &id032
+        description:
+          - Host name that cloud-init gives the guest. Cannot be changed later.
+          - The default for a new VM is the VM's name.
+        type: str
+      user_data: &id033
+        description:
+          - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
+            is run in the guest. It is stored encrypted and shown only as a fingerprint.
+          - Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
+            with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON.
+          - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
+            unable to parse the user data, the task prints a warning with the line number.
+        type: str
+      network_config: &id034
+        description:
+          - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
+            Cannot be changed later.
+          - A string or a mapping. By default, a VM with several interfaces uses DHCP on all of them,
+            and a VM with one interface uses the image's configuration.
+          - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
+        type: str
+      firmware: &id035
+        description:
+          - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
+            next start.'
+          - The default for a new VM is V(bios).
+        type: str
+        choices:
+          - bios
+          - uefi
+      graphics: &id036
+        description:
+          - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
+            Changes take effect at the next start.'
+          - The default for a new VM is V(none).
+          - With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port is opened
+            on the node.
+        type: str
+        choices:
+          - none
+          - vnc
+      os: &id037
+        description:
+          - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
+            GiB, UEFI, a display, SATA, e1000e, local time and Hyper-V features, and windows-11 also gets
+            a TPM and secure boot. Changing this field later does not change other fields.
+          - The default for a new VM is V(other).
+        type: str
+        choices:
+          - other
+          - linux
+          - windows-10
+          - windows-11
+          - windows-server
+      disk_bus: &id038
+        description:
+          - 'Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs no driver,
+            but volumes can be attached only while the VM is stopped. Changes take effect at the next
+            start.'
+          - The default for a new VM is V(virtio).
+          - O(vms[].os) can select another default.
+        type: str
+        choices:
+          - virtio
+          - sata
+          - scsi
+      nic_model: &id039
+        description:
+          - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
+            effect at the next start.'
+          - The default for a new VM is V(virtio).
+          - O(vms[].os) can select another default.
+        type: str
+        choices:
+          - virtio
+          - e1000
+          - e1000e
+          - vmxnet3
+          - rtl8139
+      clock: &id040
+        description:
+          - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
+            at the next start.'
+          - The default for a new VM is V(utc).
+          - O(vms[].os) can select another default.
+        type: str
+        choices:
+          - utc
+          - local
+      tpm: &id041
+        description:
+          - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
+            effect at the next start.
+          - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
+            or V(false) to give it no TPM.
+        type: bool
+      secure_boot: &id042
+        description:
+          - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
+            firmware keeps separate variables, including boot entries, with and without secure boot. Changes
+            take effect at the next start.
+        type: bool
+      hyperv: &id043
+        description:
+          - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
+            take effect at the next start.
+        type: bool
+      drivers: &id044
+        description:
+          - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
+            guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
+            change applies to a running guest immediately.'
+        type: str
+      quiesce_replicas: &id045
+        description:
+          - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
+            the agent responds) or never (replicas are crash-consistent).'
+          - The default for a new VM is V(never).
+          - V(auto) backs off after a slow or failed freeze.
+        type: str
+        choices:
+          - auto
+          - never
+        version_added: 0.11.0
+      quiesce_backups: &id046
+        description:
+          - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
+            or never (backups are crash-consistent).'
+          - The default for a new VM is V(auto).
+        type: str
+        choices:
+          - auto
+          - never
+        version_added: 0.11.0
+      ha: &id047
+        description:
+          - 'High availability: none, or restart to restart the VM on another node when its host fails
+            or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
+            When its node has no quorum, a replicated guest is frozen. A guest on a shared pool is killed,
+            and its host is reset if the pool is unreachable.'
+          - The default for a new VM is V(none).
+          - See O(vms[].protect) and O(vms[].pool). Fencing needs a watchdog, or a BMC that may cut the
+            power. The task does not wait until the VM is protected; see M(blixard.core.blixard_ha_info).
+        type: str
+        choices:
+          - none
+          - restart
+        version_added: 0.12.0
+      max_loss: &id048
+        description:
+          - Largest replication lag at which the VM fails over automatically. An older replica starts
+            only on request.
+          - In seconds or with a unit, such as V(5m). The default for a new VM is two replication intervals
+            plus 30 seconds.
+          - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
+        type: str
+        version_added: 0.12.0
+      on_crash: &id049
+        description:
+          - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
+          - The default for a new VM is V(stop).
+          - A crash means that QEMU dies or the guest panics. A guest that shuts itself down stays off.
+        type: str
+        choices:
+          - stop
+          - restart
+        version_added: 0.12.0
+      autostart: &id050
+        description:
+          - 'Whether the VM starts after its host boots: previous (if it was running before), always or
+            never.'
+          - The default for a new VM is V(previous).
+        type: str
+        choices:
+          - previous
+          - always
+          - never
+      autostart_order: &id051
+        description:
+          - Start order after the host boots. VMs with a lower number start first, and VMs with the same
+            number start together.
+          - The default for a new VM is V(0).
+        type: int
+      autostart_delay: &id052
+        description:
+          - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
+          - In seconds. The default for a new VM is V(0).
+        type: int
   defaults:
     suboptions:
       state: *id001
-      image: *id002
-      tenant: *id003
-      vcpus: *id004
-      memory: *id005
-      max_vcpus: *id006
-      max_memory: *id007
-      firmware: *id008
-      graphics: *id009
-      os: *id010
-      disk_bus: *id011
-      nic_model: *id012
-      clock: *id013
-      tpm: *id014
-      secure_boot: *id015
-      hyperv: *id016
-      drivers: *id017
-      disk: *id018
-      nics: *id019
-      description: *id020
-      labels: *id021
-      hostname: *id022
-      ssh_keys: *id023
-      password: *id024
-      packages: *id025
-      user_data: *id026
-      network_config: *id027
-      disks: *id028
-      cdrom: *id029
-      autostart: *id030
-      autostart_order: *id031
-      autostart_delay: *id032
-      placement: *id033
-      protect: *id034
-      quiesce_replicas: *id035
-      quiesce_backups: *id036
-      ha: *id037
-      max_loss: *id038
-      on_crash: *id039
-      pool: *id040
-      image_streaming: *id041
-      disk_rate_limit: *id042
-      disk_iops_limit: *id043
-      network_rate_limit: *id044
-      security_groups: *id045
-      force: *id046
-      stop_timeout: *id047
-      wait_for: *id048
-      wait_for_console: *id049
-      node: *id050
-      clone_of: *id051
-      from_snapshot: *id052
+      tenant: *id002
+      nics: *id003
+      labels: *id004
+      ssh_keys: *id005
+      password: *id006
+      packages: *id007
+      disks: *id008
+      placement: *id009
+      protect: *id010
+      force: *id011
+      stop_timeout: *id012
+      wait_for: *id013
+      wait_for_console: *id014
+      node: *id015
+      clone_of: *id016
+      from_snapshot: *id017
+      description: *id018
+      vcpus: *id019
+      memory: *id020
+      max_vcpus: *id021
+      max_memory: *id022
+      image: *id023
+      disk: *id024
+      cdrom: *id025
+      image_streaming: *id026
+      pool: *id027
+      security_groups: *id028
+      disk_rate_limit: *id029
+      disk_iops_limit: *id030
+      network_rate_limit: *id031
+      hostname: *id032
+      user_data: *id033
+      network_config: *id034
+      firmware: *id035
+      graphics: *id036
+      os: *id037
+      disk_bus: *id038
+      nic_model: *id039
+      clock: *id040
+      tpm: *id041
+      secure_boot: *id042
+      hyperv: *id043
+      drivers: *id044
+      quiesce_replicas: *id045
+      quiesce_backups: *id046
+      ha: *id047
+      max_loss: *id048
+      on_crash: *id049
+      autostart: *id050
+      autostart_order: *id051
+      autostart_delay: *id052
 """

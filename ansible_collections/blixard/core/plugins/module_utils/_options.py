@@ -8,21 +8,16 @@ from __future__ import annotations
 
 import re
 
+from ansible_collections.blixard.core.plugins.module_utils._vm_fields import SPEC_FIELDS
+
 _PARENT = re.compile(r"^(spec|limits|placing)\.")
 _OPTIONS = {
-    "autostart_delay_seconds": "autostart_delay",
+    **{field: option for option, field in SPEC_FIELDS.items() if field != option},
     "deadline_seconds": "deadline",
-    "disk_limit_iops": "disk_iops_limit",
-    "disk_limit_mib_per_second": "disk_rate_limit",
-    "disk_mib": "disk",
     "console_text": "wait_for_console",
     "every_seconds": "every",
     "live_migration": "live",
-    "max_loss_seconds": "max_loss",
-    "max_memory_mib": "max_memory",
-    "memory_mib": "memory",
     "mib_per_second": "limit",
-    "network_limit_mbit_per_second": "network_rate_limit",
     "on_node": "node",
     "size_mib": "size",
     "stop_timeout_seconds": "stop_timeout",

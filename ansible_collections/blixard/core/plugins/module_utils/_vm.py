@@ -21,60 +21,13 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     string_map,
 )
 from ansible_collections.blixard.core.plugins.module_utils._usage import with_vm_usage
+from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS, SPEC_FIELDS
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
 
-SPEC_FIELDS = {
-    "description": "description",
-    "labels": "labels",
-    "image": "image",
-    "vcpus": "vcpus",
-    "memory": "memory_mib",
-    "disk": "disk_mib",
-    "nics": "nics",
-    "hostname": "hostname",
-    "user_data": "user_data",
-    "network_config": "network_config",
-    "firmware": "firmware",
-    "graphics": "graphics",
-    "max_vcpus": "max_vcpus",
-    "max_memory": "max_memory_mib",
-    "disks": "disks",
-    "cdrom": "cdrom",
-    "autostart": "autostart",
-    "autostart_order": "autostart_order",
-    "autostart_delay": "autostart_delay_seconds",
-    "placement": "placement",
-    "os": "os",
-    "disk_bus": "disk_bus",
-    "nic_model": "nic_model",
-    "clock": "clock",
-    "tpm": "tpm",
-    "secure_boot": "secure_boot",
-    "hyperv": "hyperv",
-    "drivers": "drivers",
-    "protect": "protect",
-    "quiesce_replicas": "quiesce_replicas",
-    "quiesce_backups": "quiesce_backups",
-    "ha": "ha",
-    "max_loss": "max_loss_seconds",
-    "on_crash": "on_crash",
-    "pool": "pool",
-    "image_streaming": "image_streaming",
-    "disk_rate_limit": "disk_limit_mib_per_second",
-    "disk_iops_limit": "disk_limit_iops",
-    "network_rate_limit": "network_limit_mbit_per_second",
-    "security_groups": "security_groups",
-}
-"""Option of the module -> field of VmSpec."""
-
+_KIND_PARSERS = {"size": mib, "duration": seconds, "byte_rate": mib_per_second, "bit_rate": mbit_per_second}
 _PARSERS = {
     "labels": string_map,
-    "memory": mib,
-    "max_memory": mib,
-    "disk": mib,
-    "max_loss": seconds,
-    "disk_rate_limit": mib_per_second,
-    "network_rate_limit": mbit_per_second,
+    **{option: _KIND_PARSERS[kind] for option, kind in KINDS.items() if kind in _KIND_PARSERS},
 }
 """Option of the module -> the function that converts its value for the API."""
 

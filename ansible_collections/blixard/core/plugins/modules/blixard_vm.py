@@ -36,9 +36,6 @@ options:
     type: str
     choices: [present, absent, started, stopped, paused, restarted, running]
     default: present
-  image:
-    description: Image for the root disk, in the form V(name:version). Required for a new VM.
-    type: str
   tenant:
     description:
       - Tenant that owns the VM. The default for a new VM is the token's tenant, or V(default).
@@ -46,118 +43,6 @@ options:
         clone belongs to the tenant of its source VM.
     type: str
     version_added: "0.4.0"
-  vcpus:
-    description:
-      - Number of virtual CPUs.
-      - An increase up to O(max_vcpus) is hot-plugged into a running guest. A decrease, or an
-        increase beyond that limit, takes effect at the next start.
-    type: int
-    aliases: [cores]
-  memory:
-    description:
-      - Memory in MiB or with a unit, such as V(512MiB) or V(2GiB).
-      - If O(max_memory) is set, a change up to that limit applies to a running guest immediately.
-        This uses the guest's balloon driver, which Linux includes. Without O(max_memory), a change
-        takes effect at the next start.
-    type: str
-    aliases: [memory_mib]
-  max_vcpus:
-    description:
-      - Maximum number of virtual CPUs that the guest can have without a restart. V(0) means the
-        same as O(vcpus). Changes take effect at the next start. Added in version 0.2.0.
-    type: int
-  max_memory:
-    description:
-      - Maximum memory that the guest can have without a restart, in the same format as O(memory).
-        V(0) means the same as O(memory). The node must have this much memory. Changes take effect
-        at the next start. Added in version 0.2.0.
-    type: str
-    aliases: [max_memory_mib]
-  firmware:
-    description:
-      - Boot firmware, which the image must support. Changes take effect at the next start. Added in
-        version 0.2.0.
-      - The default for a new VM is V(bios).
-    type: str
-    choices: [bios, uefi]
-  graphics:
-    description:
-      - The guest's display. With V(vnc), C(blixard vm display) connects a VNC viewer to the
-        display, and no port is opened on the node. Changes take effect at the next start. Added in
-        version 0.2.0.
-      - The default for a new VM is V(none).
-    type: str
-    choices: [none, vnc]
-  os:
-    description:
-      - The guest operating system. A new Windows VM defaults to 2 CPUs, 4 GiB of memory, UEFI, a
-        display, SATA, e1000e, local time and Hyper-V features. V(windows-11) also defaults to a TPM
-        and secure boot. Other options override these defaults. On an existing VM, this option
-        changes no other setting.
-      - The default for a new VM is V(other).
-    type: str
-    choices: [other, linux, windows-10, windows-11, windows-server]
-    version_added: 0.9.0
-  disk_bus:
-    description:
-      - Bus of the root disk and the volumes. V(scsi) is virtio-scsi. V(sata) needs no guest driver,
-        but volumes can be attached only while the VM is stopped. Changes take effect at the next
-        start.
-      - The default for a new VM is V(virtio), unless O(os) selects another bus.
-    type: str
-    choices: [virtio, sata, scsi]
-    version_added: 0.9.0
-  nic_model:
-    description:
-      - Model of the network interfaces. Changes take effect at the next start.
-      - The default for a new VM is V(virtio), unless O(os) selects another model.
-    type: str
-    choices: [virtio, e1000, e1000e, vmxnet3, rtl8139]
-    version_added: 0.9.0
-  clock:
-    description:
-      - Time base of the hardware clock. V(local) uses the node's time zone. Changes take effect at
-        the next start.
-      - The default for a new VM is V(utc), unless O(os) selects local time.
-    type: str
-    choices: [utc, local]
-    version_added: 0.9.0
-  tpm:
-    description:
-      - Add a TPM 2.0 device, whose keys stay with the VM. The guest gets the TPM at the next start.
-        A TPM cannot be removed.
-      - If the VM in O(clone_of) has a TPM, set V(true) to give the clone a new, empty TPM, or
-        V(false) to give it no TPM.
-    type: bool
-    version_added: 0.9.0
-  secure_boot:
-    description:
-      - Allow UEFI to start only boot loaders that are signed by Microsoft or Debian. The firmware
-        keeps separate variables, including boot entries, with and without secure boot. Changes take
-        effect at the next start.
-    type: bool
-    version_added: 0.9.0
-  hyperv:
-    description:
-      - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
-        take effect at the next start.
-    type: bool
-    version_added: 0.9.0
-  drivers:
-    description:
-      - Image with drivers for an installer, in the same format as O(cdrom). The image is inserted
-        into a second CD-ROM drive, which is added at the next start. The guest never boots from
-        this drive. An empty string ejects the image.
-    type: str
-    version_added: 0.9.0
-  disk:
-    description:
-      - Size of the root disk in MiB or with a unit, such as V(10GiB). The default is the size of
-        the image.
-      - The disk of an existing VM can grow but cannot shrink. A running guest sees the new size
-        immediately.
-    type: str
-    aliases: [disk_mib]
   nics:
     description:
       - The complete, ordered list of network interfaces. Interfaces that are not listed are
@@ -210,17 +95,11 @@ options:
                 V(0.0.0.0), requires the C(vm.forward_beyond_loopback) setting on the node.
             type: str
             default: 127.0.0.1
-  description:
-    description: Free-form description of the VM.
-    type: str
   labels:
     description: >-
       The complete set of labels. Labels that are not listed are removed. Numbers are converted to
       strings.
     type: dict
-  hostname:
-    description: Host name of the guest.
-    type: str
   ssh_keys:
     description:
       - Public SSH keys to authorize for the image's default user. Each item is the text of one or
@@ -247,27 +126,6 @@ options:
     type: list
     elements: str
     version_added: "0.9.0"
-  user_data:
-    description:
-      - Cloud-init user data, either a C(#cloud-config) document or a script. Applied at the first
-        boot.
-      - A mapping is converted to YAML that begins with C(#cloud-config). A mapping with the key
-        C(ignition) is converted to JSON.
-      - User data may contain secrets, so it is neither logged nor returned. The cluster stores it
-        encrypted and compares it by a keyed fingerprint.
-      - The user data of an existing VM can be changed. Cloud-init reads user
-        data only at a first boot. In a guest that has already booted, run C(cloud-init clean) and
-        reboot.
-      - If cloud-init would be unable to parse the user data, the task prints a warning with the
-        line number.
-    type: str
-  network_config:
-    description:
-      - Cloud-init network configuration, version 1 or 2, as a string or a mapping.
-      - By default, a VM with several interfaces uses DHCP on all of them, and a VM with one
-        interface uses the image's configuration.
-      - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
-    type: str
   disks:
     description:
       - The complete list of volumes to attach as additional disks. Volumes that are not listed are
@@ -294,35 +152,6 @@ options:
         description: Attach the volume read-only. Changes take effect at the next start.
         type: bool
         default: false
-  cdrom:
-    description:
-      - Raw image (an ISO file) in the CD-ROM drive, in the form V(name:version). An empty string
-        ejects the image.
-      - The guest boots from the CD-ROM if the root disk is not bootable.
-    type: str
-    version_added: "0.2.0"
-  autostart:
-    description:
-      - Whether the VM starts when its host boots. V(previous) starts the VM if it was running
-        before.
-      - The default for a new VM is V(previous).
-    type: str
-    choices: [previous, always, never]
-    version_added: "0.7.0"
-  autostart_order:
-    description:
-      - Start order when the host boots. VMs with a lower number start first, and VMs with the same
-        number start together.
-      - The default for a new VM is V(0).
-    type: int
-    version_added: "0.7.0"
-  autostart_delay:
-    description:
-      - When the host boots, VMs with a higher O(autostart_order) wait this many seconds after this
-        VM has started.
-      - The default for a new VM is V(0).
-    type: int
-    version_added: "0.7.0"
   placement:
     description:
       - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
@@ -374,96 +203,6 @@ options:
           interval (RPO).
         type: str
         default: 1m
-  quiesce_replicas:
-    description:
-      - Whether the guest agent freezes the file systems for each replica update. V(auto) freezes
-        them if the guest agent responds, and backs off after a slow or failed freeze. With
-        V(never), replicas are crash-consistent.
-      - The default for a new VM is V(never).
-    type: str
-    choices: [auto, never]
-    version_added: "0.11.0"
-  quiesce_backups:
-    description:
-      - Whether the guest agent freezes the file systems for a backup, as for O(quiesce_replicas).
-      - The default for a new VM is V(auto).
-    type: str
-    choices: [auto, never]
-    version_added: "0.11.0"
-  ha:
-    description:
-      - High availability. With V(restart), the VM restarts on another node when its host fails or
-        loses the VM's storage.
-      - When its node has no quorum, a replicated guest is frozen. A guest on a shared pool is
-        killed, and its host is reset if the pool is unreachable too.
-      - V(restart) requires replicas (O(protect)) or a shared pool (O(pool)), three voters, and a
-        watchdog or a BMC that may cut the power. The task does not wait until the VM is protected;
-        see M(blixard.core.blixard_ha_info).
-      - The default for a new VM is V(none).
-    type: str
-    choices: [none, restart]
-    version_added: "0.12.0"
-  max_loss:
-    description:
-      - Largest replication lag at which the VM fails over automatically, such as V(5m). An older
-        replica starts only through M(blixard.core.blixard_vm_recover).
-      - V(0), the default for a new VM, means two replication intervals plus 30 seconds.
-    type: str
-    version_added: "0.12.0"
-  on_crash:
-    description:
-      - What happens when QEMU dies or the guest panics. V(restart) starts the VM again on the same
-        node, with a delay that grows with each crash. A guest that shuts itself down stays off.
-      - The default for a new VM is V(stop).
-    type: str
-    choices: [stop, restart]
-    version_added: "0.12.0"
-  pool:
-    description:
-      - Storage pool of the root disk and of the volumes that this task creates, or V(default) for the node's
-        data directory.
-      - A change moves the root disk in the background, also while the guest runs.
-    type: str
-    version_added: "0.13.0"
-  image_streaming:
-    description:
-      - Whether a new VM starts while its node is still fetching the image. Snapshots, backups,
-        replication, clones and migrations of the VM wait until the image has arrived.
-      - The default for a new VM is V(inherit), which follows
-        O(blixard.core.blixard_cluster#module:images.streaming).
-    type: str
-    choices: [inherit, enabled, disabled]
-    version_added: "0.12.0"
-  disk_rate_limit:
-    description:
-      - Limit for the data that the guest reads and writes per second, on the root disk and all volumes
-        together, such as V(100MiB). A number without a unit means MiB per second.
-      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
-    type: str
-    version_added: "0.13.0"
-  disk_iops_limit:
-    description:
-      - Limit for the guest's read and write operations per second, on the root disk and all volumes together.
-      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
-    type: int
-    version_added: "0.13.0"
-  network_rate_limit:
-    description:
-      - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
-        A number without a unit means Mbit per second.
-      - The task fails if an interface in O(nics) is on the network C(user), where no limit can be enforced.
-      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
-    type: str
-    version_added: "0.13.0"
-  security_groups:
-    description:
-      - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
-        An empty list, the default for a new VM, means that the VM is not filtered.
-      - The task fails if an interface in O(nics) is on the network C(user) or on a VLAN trunk.
-      - A change applies to a running guest immediately.
-    type: list
-    elements: str
-    version_added: "0.13.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -555,6 +294,7 @@ attributes:
 extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
+  - blixard.core.vm_settings
 author:
   - Blixard contributors (!UNKNOWN)
 seealso:

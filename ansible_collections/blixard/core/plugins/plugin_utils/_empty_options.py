@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-_EMPTY_IS_A_VALUE = (
-    *("cdrom", "content", "description", "drivers", "network_config", "reason", "user_data"),
-    *("bridge", "subnet", "trunk"),
-)
+from ansible_collections.blixard.core.plugins.module_utils._vm_fields import CLEARABLE
+
+_EMPTY_IS_A_VALUE = (*CLEARABLE, "content", "reason", "bridge", "subnet", "trunk")
 _SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
 _RULE_LISTS = ("ingress", "egress")

@@ -16,9 +16,10 @@ from datetime import datetime
 import yaml
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import string_map
+from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS
 
 CLOUD_CONFIG = "#cloud-config\n"
-_SIZES = ("memory", "max_memory", "disk", "size", "host_memory")
+_SIZES = ("size", "host_memory", *(option for option, kind in KINDS.items() if kind == "size"))
 _AS_YAML = ("user_data", "network_config")
 _NUMBER_LISTS = ("ports", "trunk")
 
