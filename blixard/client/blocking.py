@@ -134,6 +134,7 @@ class Client:
     list_vms = _blocking(AsyncClient.list_vms)
     vm = _blocking(AsyncClient.vm)
     wait_vm = _blocking(AsyncClient.wait_vm)
+    wait_vm_update = _blocking(AsyncClient.wait_vm_update)
     console = _blocking_stream(AsyncClient.console)
     open_console = _blocking_stream(AsyncClient.open_console)
     exec_vm = _blocking_stream(AsyncClient.exec_vm)

@@ -50,6 +50,8 @@ class Reason(StrEnum):
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
+    CHANGE_FAILED = "change_failed"  # the change is saved, but the node has failed to apply it
+    DEVICE_NOT_RELEASED = "device_not_released"  # the guest still holds a removed device
     DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs

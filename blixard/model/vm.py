@@ -11,6 +11,7 @@ from blixard.model.forward import Forward
 from blixard.model.ha import HaMode, OnCrash, VmHa
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
+from blixard.model.pending_change import PendingChange
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect, Protection
@@ -71,6 +72,9 @@ class WaitCondition(StrEnum):
     PAUSED = "paused"
     AGENT = "agent"
     DETACHED = "detached"
+    UPDATED = "updated"  # the node has applied each change that does not have to wait
+    DISKS_MOVED = "disks_moved"
+    APPLIED = "applied"  # no change is pending
 
 
 class Firmware(StrEnum):
@@ -240,6 +244,7 @@ class VmStatus(Value, frozen=True):
     without high availability. `crash_restarts` counts the restarts after a crash of the guest.
     `streaming` is true if the VM started before its node had the whole image, and does not read
     from a complete local copy yet. `pool` is the storage pool that holds the root disk now.
+    `pending_changes` are the saved changes that have not taken effect.
     """
 
     state: VmState = VmState.CREATING
@@ -257,6 +262,7 @@ class VmStatus(Value, frozen=True):
     crash_restarts: int = 0
     streaming: bool = False
     pool: str = ""
+    pending_changes: tuple[PendingChange, ...] = ()
 
 
 class SnapshotState(StrEnum):

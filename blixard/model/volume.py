@@ -29,7 +29,8 @@ class Volume(Value, frozen=True):
     `size_mib` is the requested size, and `seen_mib` is the size of the file; they differ until a
     resize completes. `attached_to` is the VM to which the volume is attached; after a detach, the
     field stays set until the guest releases the volume. `pool` is the requested storage pool, and
-    `current_pool` holds the file; they differ until a move completes.
+    `current_pool` holds the file; they differ until a move completes. `move_error` says why the
+    last attempt of that move failed.
     """
 
     name: str = ""
@@ -45,6 +46,7 @@ class Volume(Value, frozen=True):
     tenant: str = ""
     pool: str = ""
     current_pool: str = ""
+    move_error: str = ""
 
 
 class VolumeReport(Value, frozen=True):

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState
 from blixard.scheduler.placement.filters import choose_node, no_node_error, node_verdicts
 from blixard.scheduler.vm import clones
@@ -121,8 +122,18 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
         after=planned.after._replace(spec=named),
         actions=("rename", *planned.actions),
         reboot_required=planned.reboot_required,
-        warnings=planned.warnings,
+        warnings=(*planned.warnings, *_schedule_warnings(state, old, desired.new_name)),
     )
+
+
+def _schedule_warnings(state: ClusterState, vm: VmRecord, new_name: str) -> list[str]:
+    """Warn about each backup schedule that a VM leaves when it is renamed."""
+    return [
+        f"backup schedule {name} selects the VM as {vm.name}, and does not back it up after the "
+        f"rename: replace {vm.name} with {new_name} in the schedule"
+        for name, schedule in sorted(state.schedules.items())
+        if schedule.covers(vm) and not schedule.covers(replace(vm, name=new_name))
+    ]
 
 
 def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:

@@ -23,6 +23,7 @@ from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
+from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
@@ -50,6 +51,7 @@ from blixard.state.vm import (
     crashes,
     disk_damage,
     handover,
+    live_changes,
     permits,
     snapshots,
     verification,
@@ -161,6 +163,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
         volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer
     ),
     c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
+    ReportLiveChange: CommandSpec(
+        live_changes.report, "", check_proposer=permits.check_proposer, level=LIVE_CHANGES_LEVEL
+    ),
     c.ReleaseVolumes: CommandSpec(
         volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
     ),

@@ -97,6 +97,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             *ha_views.details(vm),
             ("labels", format_mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
+            *(("pending change", change.message) for change in status.pending_changes),
             ("reboot needed", "yes" if status.reboot_required else ""),
             ("snapshots", ", ".join(snapshot.name for snapshot in vm.snapshots)),
             ("reverting to", vm.reverting_to),

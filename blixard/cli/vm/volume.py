@@ -14,7 +14,7 @@ from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.base.values import seconds, size_mib
 from blixard.cli.base.wait import Wait, effective_timeout
 from blixard.cli.views.records import format_time
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.volume import Volume, VolumeState
 
@@ -117,10 +117,13 @@ async def resize(
 
 
 @command("volume move")
-async def move(session: Session, name: Name, pool: Pool) -> None:
+async def move(
+    session: Session, name: Name, pool: Pool, wait: Wait = False, wait_timeout: Timeout = None
+) -> None:
     """Move a volume to another storage pool.
 
-    The move continues in the background, even while a guest uses the volume.
+    The move continues in the background, even while a guest uses the volume. Use --wait to wait
+    until the move has finished.
 
     Examples:
         blixard volume move data --pool nas
@@ -129,8 +132,16 @@ async def move(session: Session, name: Name, pool: Pool) -> None:
     # try to create the volume, and fail with a misleading error about the missing size.
     await session.client.volume(name)
     reply = await session.client.apply_volume(name, pool=pool)
-    status = "is moving to" if reply.changed else "already has the pool"
-    session.show_result(reply.volume or {}, f"{name} {status} {pool}")
+    with spinner(f"moving {name}", quiet=session.settings.quiet):
+        limit = effective_timeout(wait_timeout) if wait else 0
+        volume = await session.client.volume(name, wait_seconds=limit, wait_for_move=wait)
+    if volume.move_error:
+        raise BlixardError(Code.FAILED_PRECONDITION, volume.message, reason=Reason.CHANGE_FAILED)
+    if volume.current_pool != volume.pool or (reply.changed and not wait):
+        status = "is moving to"
+    else:
+        status = "has moved to" if reply.changed else "already has the pool"
+    session.show_result(volume, f"{name} {status} {pool}")
 
 
 @command("volume delete", prompt="Permanently delete volume {name} and its data")

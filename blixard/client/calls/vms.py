@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from blixard.client.calls.base import WAIT_GRACE, Calls, present
 from blixard.model import requests as r
+from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 
@@ -188,6 +189,34 @@ class VmCalls(Calls):
         return await self._unary(
             request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE
         )
+
+    async def wait_vm_update(
+        self, vm: Vm, fields: Sequence[str] | None = None, *, timeout_seconds: float = 300.0
+    ) -> Vm:
+        """Wait until the node has applied an update, and return the VM.
+
+        Changes that have to wait, such as for a restart, remain in `status.pending_changes`.
+
+        :param vm: the result of `update_vm` or `apply_vm`.
+        :param fields: ignore the changes of other fields, which earlier updates have left.
+        :raises BlixardError: FAILED_PRECONDITION with the node's reason; DEADLINE_EXCEEDED.
+        """
+        if _changes(vm, fields, ChangeState.APPLYING):
+            reply = await self.wait_vm(
+                vm.spec.name, [WaitCondition.UPDATED], timeout_seconds=timeout_seconds
+            )
+            vm = present(reply.vm, "vm")
+        if failed := _changes(vm, fields, ChangeState.FAILED):
+            raise failed[0].as_error(vm.spec.name)
+        return vm
+
+
+def _changes(vm: Vm, fields: Sequence[str] | None, state: ChangeState) -> list[PendingChange]:
+    return [
+        change
+        for change in vm.status.pending_changes
+        if change.state is state and (fields is None or set(fields).intersection(change.fields))
+    ]
 
 
 def vm_of(reply: r.VmReply) -> Vm:

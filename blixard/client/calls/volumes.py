@@ -52,12 +52,17 @@ class VolumeCalls(Calls):
         )
         return await self._unary(request, r.ApplyVolumeReply)
 
-    async def volume(self, name: str, *, wait_seconds: float = 0.0) -> Volume:
+    async def volume(
+        self, name: str, *, wait_seconds: float = 0.0, wait_for_move: bool = False
+    ) -> Volume:
         """Return a volume, waiting up to `wait_seconds` for its last change to finish.
 
+        :param wait_for_move: also wait until a move to another pool has finished or failed.
         :raises BlixardError: NOT_FOUND; DEADLINE_EXCEEDED if the wait times out.
         """
-        request = r.GetVolumeRequest(name=name, wait_seconds=wait_seconds)
+        request = r.GetVolumeRequest(
+            name=name, wait_seconds=wait_seconds, wait_for_move=wait_for_move
+        )
         time_limit = wait_seconds + WAIT_GRACE if wait_seconds else None
         return _volume_of(await self._unary(request, r.VolumeReply, timeout_seconds=time_limit))
 

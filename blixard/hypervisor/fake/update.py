@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 
 
 def apply_live_changes(booted: Domain, desired: Domain) -> Domain:
@@ -34,5 +34,7 @@ def not_released_error(desired: Domain, running: Domain) -> BlixardError:
     names = {disk.path: f"volume {disk.name}" for disk in running.disks}
     kept = [name for path, name in names.items() if path not in {d.path for d in desired.disks}]
     return BlixardError(
-        Code.UNAVAILABLE, f"the guest of {desired.name} has not released {', '.join(kept)} yet"
+        Code.UNAVAILABLE,
+        f"the guest of {desired.name} has not released {', '.join(kept)} yet",
+        reason=Reason.DEVICE_NOT_RELEASED,
     )

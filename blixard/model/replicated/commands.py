@@ -37,6 +37,7 @@ from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
+from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -772,6 +773,7 @@ Body = (
     | RemoveVolume
     | ReportVolume
     | ReleaseVolumes
+    | ReportLiveChange
     | CloneMade
     | ImportVm
     | NoteVmBackups

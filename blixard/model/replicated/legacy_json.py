@@ -13,6 +13,7 @@ from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
     b',"expect_revision":0}',
+    b',"wait_for_move":false}',
     b',"pool":""}',
     b',"newest_first":false,"limit":0}',
     b',"native_tls":""}',

@@ -25,6 +25,7 @@ from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
+from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord
@@ -159,6 +160,10 @@ class VmRecord(Value, frozen=True):
 
     `handover` and `failover_attempt` apply to one epoch only: read them through `current_handover`
     and `current_attempt`. Both are always UNSET before NODE_HEALTH_LEVEL.
+
+    `live_change` is set until the node has applied a change. `awaited_addresses` are the changed
+    addresses that the running guest has not leased yet. Both are always UNSET before
+    LIVE_CHANGES_LEVEL.
     """
 
     name: str
@@ -204,6 +209,8 @@ class VmRecord(Value, frozen=True):
     root_location: DiskLocation | UnsetType = UNSET
     handover: HandoverRecord | UnsetType = UNSET
     failover_attempt: FailoverAttempt | UnsetType = UNSET
+    live_change: LiveChange | UnsetType = UNSET
+    awaited_addresses: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

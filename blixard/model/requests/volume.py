@@ -47,10 +47,14 @@ class ApplyVolumeReply(Value, frozen=True):
 
 
 class GetVolumeRequest(Value, frozen=True):
-    """`wait_seconds` is how long to wait for the node to finish the volume's last change."""
+    """`wait_seconds` is how long to wait for the node to finish the volume's last change.
+
+    With `wait_for_move`, that includes a move to another pool.
+    """
 
     name: str = ""
     wait_seconds: float = 0.0
+    wait_for_move: bool = False
 
 
 class ListVolumesRequest(Value, frozen=True):

@@ -28,6 +28,7 @@ from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm import live_changes
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
 from blixard.reconcile.vm.desired import desired_domain
@@ -126,6 +127,7 @@ class VmWorker:
         self._stopping: GracefulStop | None = None
         self._failures = 0
         self._failed_revision = 0
+        self._failure = ""  # Why the worker gave up on `_failed_revision`.
         self._last_step: Step | None = None
         self._repeats = 0
         self._snapshots = SnapshotReconciler(uuid, ports, self._apply_disk_changes)
@@ -246,6 +248,7 @@ class VmWorker:
             return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
             await self._report_after_failure(record, observed)
+            await live_changes.report_result(self._ports, record, observed, self._failure)
             return NextRound()
         planned = plan_revert(record, observed)
         planned = planned or plan_step(record, observed, self._stopping, time.monotonic())
@@ -260,6 +263,7 @@ class VmWorker:
                     observation_report(record, observed, done=False), message=AUTOSTART_WAIT_MESSAGE
                 ),
             )
+            await live_changes.report_result(self._ports, record, observed)
             return NextRound()
         if await self._snapshots.run_next_task(record, observed, planned.step):
             return NextRound(0.0)
@@ -280,6 +284,7 @@ class VmWorker:
                 for hook in self._ports.before_stop_hooks:
                     await hook(self._uuid)
             await self._report(record, report)
+            await live_changes.report_result(self._ports, record, observed)
             due = planned.step is Step.NOTHING and is_due_when_settled(record)
             if planned.step is Step.NOTHING and not due:
                 disks = disks_of(self._ports.state(), record)
@@ -588,17 +593,19 @@ class VmWorker:
         _log.error("vm step failed, giving up", vm=record.name, error=str(error))
         if self._has_no_domain:
             record = replace(record, report=without_domain(record.report))
+        failed_before = self._failed_revision == record.revision
         try:
             if record.reverting_to is None:
                 await self._report(record, failure_report(record, str(error)))
             else:
                 await self._snapshots.record_revert_failure(record, error)
                 await self._report(record, revert_failed_report(record, str(error)))
+            if failed_before:  # The observation that would decide on the change has failed too.
+                await live_changes.report_result(self._ports, record, None, self._failure)
         except BlixardError as report_error:
             # Keep retrying until the failure has been reported, so that users see the failure.
             return await self._schedule_retry(record, report_error)
-        failed_before = self._failed_revision == record.revision
-        self._failed_revision = record.revision
+        self._failed_revision, self._failure = record.revision, str(error)
         # One more observation reports what the failed step left behind.
         return NextRound() if failed_before else NextRound(0.0)
 
@@ -615,6 +622,7 @@ class VmWorker:
             return next_round
         try:
             await self._report(record, replace(record.report, message=str(error)))
+            await live_changes.report_retry(self._ports, record, error)
         except BlixardError as report_error:
             _log.warning("failed to report VM status", vm=record.name, error=str(report_error))
         return next_round

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
+from blixard.model.pending_change import ChangeState
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
 from blixard.model.pool import stored_pool_name
@@ -177,6 +178,26 @@ def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:
     )
 
 
+def _failed_fields(record: VmRecord, desired: DesiredVm) -> list[str]:
+    """Return the requested fields that the node has failed to apply.
+
+    Repeating the request creates a new revision, at which the node tries again.
+    """
+    change = record.live_change
+    if change is msgspec.UNSET or change.state is not ChangeState.FAILED:
+        return []
+    given = desired.given | {"platform"} if desired.platform else desired.given
+    return [name for name in change.fields if name in given]
+
+
+def _resume_warnings(record: VmRecord, change: _PowerChange | None) -> tuple[str, ...]:
+    """Warn about resuming a guest that its host has paused, because the cause may remain."""
+    cause = record.report.message if record.power is not Power.PAUSED else ""
+    if change not in {_RESUME, _START_PAUSED} or not cause:
+        return ()
+    return (f"the guest was paused by its host, and pauses again if the cause remains: {cause}",)
+
+
 def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> VmPlan:
     """Plan new fields and power state for an existing VM.
 
@@ -250,10 +271,17 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     new_platform = platform.requested_platform(state, record, desired.platform)
     home = _new_home_node(state, record, desired)
     same_platform_and_home = new_platform is home is msgspec.UNSET
-    if not changed and power_change is None and not new_owner and same_platform_and_home:
+    retried = [] if changed else _failed_fields(record, desired)
+    if (
+        not (changed or retried)
+        and power_change is None
+        and not new_owner
+        and same_platform_and_home
+    ):
         reboot_required = on and record.reboot_required
         return VmPlan(body=None, before=before, after=before, reboot_required=reboot_required)
     actions = [_UPDATE_ACTIONS.get(field.name, f"update {field.name}") for field in changed]
+    actions += [f"update {name}" for name in retried]
     needs_reboot = any(change_of(field, record.spec, spec) is Change.REBOOT for field in changed)
     if new_platform is not msgspec.UNSET:
         actions.append("update platform")
@@ -298,6 +326,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
         warnings=(
             *transfer.warnings,
+            *_resume_warnings(record, power_change),
             *_placement_warnings(state, record, spec),
             *path_warnings,
             *pool_warnings,

@@ -131,7 +131,8 @@ def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> It
     record = state.vms[body.uuid]
     vm, update = resource_of(record), "VmService/UpdateVm"
     has_other_changes = body.user_data is not UNSET or body.platform is not UNSET
-    if has_other_changes or differing(record.spec, body.spec):
+    is_retry = record.live_change is not UNSET and body.power is None and not body.new_name
+    if has_other_changes or is_retry or differing(record.spec, body.spec):
         yield Action(update, vm)
     for disc in (body.spec.cdrom, body.spec.drivers):
         if disc not in {"", record.spec.cdrom, record.spec.drivers}:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from blixard.model.ha import HaMode, HaState
+from blixard.model.pending_change import ChangeState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
@@ -18,6 +19,7 @@ from blixard.scheduler import faults
 from blixard.services.problems import vm_remedies as remedies
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
 from blixard.services.problems.text import join_names, join_reasons
+from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import is_lagging, replication_status
 from blixard.state.indexes.node_load import is_on
@@ -112,6 +114,8 @@ def _classify_working(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
     # Each node disarms its VMs that could not fail over, so no failover has to be planned here.
     if vm.spec.ha is HaMode.RESTART and not (vm.is_armed or facts.state.ha_disarmed):
         yield ProblemKind.HA_VM_UNPROTECTED
+    if _change_failures(facts, vm):
+        yield ProblemKind.VM_CHANGE_FAILED
     if vm.reboot_required:
         yield ProblemKind.VM_RESTART_REQUIRED
 
@@ -165,6 +169,19 @@ def _damaged_replica(facts: Facts, vm: VmRecord) -> _Explanation:
     return _Explanation("has a damaged replica", join_reasons(errors), facts.privileged(remedy))
 
 
+def _change_failures(facts: Facts, vm: VmRecord) -> list[str]:
+    changes = pending_changes.all_changes(vm, facts.state)
+    return [change.message for change in changes if change.state is ChangeState.FAILED]
+
+
+def _failed_change(facts: Facts, vm: VmRecord) -> _Explanation:
+    return _Explanation(
+        "has a saved change that its node failed to apply",
+        "; ".join(_change_failures(facts, vm)),
+        "remove the cause and repeat the change, or restore the previous setting",
+    )
+
+
 def _pending_restart(facts: Facts, vm: VmRecord) -> _Explanation:
     remedy = "restart the VM once it runs on a node that is not cordoned"
     if vm.state is VmState.RUNNING and vm.node not in facts.state.cordons:
@@ -189,5 +206,6 @@ _KINDS: dict[ProblemKind, tuple[Severity, Callable[[Facts, VmRecord], _Explanati
     ProblemKind.REPLICATION_LAGGING: (Severity.WARNING, _lagging),
     ProblemKind.HA_VM_UNPROTECTED: (Severity.WARNING, _unprotected),
     ProblemKind.VM_DELETION_WAITING: (Severity.WARNING, _waiting_deletion),
+    ProblemKind.VM_CHANGE_FAILED: (Severity.WARNING, _failed_change),
     ProblemKind.VM_RESTART_REQUIRED: (Severity.INFO, _pending_restart),
 }

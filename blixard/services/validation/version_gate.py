@@ -15,7 +15,8 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
-from blixard.model.vm import VmSpec
+from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
+from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.state.cluster import ClusterState
@@ -34,7 +35,9 @@ _FIELD_LEVELS = {
     "witness": c.HA_LEVEL,
     "pool": c.POOLS_LEVEL,
     "expect_revision": REVISIONS_LEVEL,
+    "wait_for_move": LIVE_CHANGES_LEVEL,
 }
+_CHANGE_CONDITIONS = {WaitCondition.UPDATED, WaitCondition.DISKS_MOVED, WaitCondition.APPLIED}
 
 
 def check_levels(state: ClusterState, request: Value, method_level: int) -> None:
@@ -54,6 +57,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     for name, level in _FIELD_LEVELS.items():
         if getattr(request, name, None):
             yield name, level
+    if _CHANGE_CONDITIONS.intersection(getattr(request, "conditions", ())):
+        yield "conditions", LIVE_CHANGES_LEVEL
     rules = getattr(request, "rules", None)
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL

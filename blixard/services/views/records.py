@@ -25,10 +25,10 @@ from blixard.model.volume import Volume, VolumeRecord, VolumeState
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import DeclaredVm
 from blixard.services.base.yaml_text import dump
+from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
-from blixard.state.disk_moves import move_blocker
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
@@ -74,6 +74,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         crash_restarts=record.crash.restarts if record.crash else 0,
         streaming=report.streaming is True,
         pool=record.location.pool,
+        pending_changes=pending_changes.all_changes(record, state),
         protection=replication_status(record, state, now_ms),
         ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
@@ -115,11 +116,7 @@ def _pool_messages(record: VmRecord, state: ClusterState) -> Iterator[str]:
         return
     if (problem := pools.node_blocker(state, record, record.node)) not in record.report.message:
         yield problem
-    for disk in pools.disks_of(state, record):
-        if move := pools.describe_move(disk):
-            is_waiting = disk.location.target is None and not disk.location.error
-            reason = move_blocker(state, disk, record) if is_waiting else ""
-            yield f"{move} (waiting: {reason})" if reason else move
+    yield from (move.message for move in pending_changes.disk_moves(record, state))
 
 
 def vm(record: VmRecord, state: ClusterState) -> Vm:
@@ -306,6 +303,7 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
         tenant=record.owner,
         pool=record.pool or "",
         current_pool=record.location.pool,
+        move_error=pools.move_error(pools.volume_disk(record)),
     )
 
 

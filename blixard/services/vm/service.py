@@ -108,12 +108,7 @@ class VmService:
             state=DesiredState.PRESENT,
             new_name=request.new_name,
         )
-
-        def decide(state: ClusterState) -> Decision:
-            _require_vm(state, request.name, "name")
-            return Decision(body=plan_vm(state, desired).body)
-
-        return _reply(ctx.node_ctx, await ctx.commit(decide), request.new_name)
+        return await self._change(ctx, desired)
 
     async def update_vm(self, ctx: CallContext, request: r.UpdateVmRequest) -> r.VmReply:
         """Change fields of an existing VM."""
@@ -126,17 +121,7 @@ class VmService:
             new_tenant=request.new_tenant,
             home=request.home,
         )
-        warnings: tuple[str, ...] = ()
-
-        def decide(state: ClusterState) -> Decision:
-            nonlocal warnings
-            _require_vm(state, request.spec.name, "spec.name")
-            planned = plan_vm(state, desired)
-            warnings = planned.warnings
-            return Decision(body=planned.body)
-
-        reply = _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
-        return replace(reply, warnings=warnings)
+        return await self._change(ctx, desired, "spec.name")
 
     async def apply_vm(self, ctx: CallContext, request: r.ApplyVmRequest) -> r.ApplyVmReply:
         """Bring a VM to the declared state. A dry run plans the change but proposes nothing."""
@@ -190,21 +175,21 @@ class VmService:
 
     async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""
-        return await self._request_power(ctx, _desired_power(request.name, DesiredState.STARTED))
+        return await self._change(ctx, _desired_power(request.name, DesiredState.STARTED))
 
     async def pause_vm(self, ctx: CallContext, request: r.PauseVmRequest) -> r.VmReply:
         """Request a pause. Does nothing if the VM is already paused, for any reason."""
-        return await self._request_power(ctx, _desired_power(request.name, DesiredState.PAUSED))
+        return await self._change(ctx, _desired_power(request.name, DesiredState.PAUSED))
 
     async def resume_vm(self, ctx: CallContext, request: r.ResumeVmRequest) -> r.VmReply:
         """Request that a paused guest resume. Does nothing if the VM is running."""
         desired = _desired_power(request.name, DesiredState.STARTED, PowerAction.RESUME)
-        return await self._request_power(ctx, desired)
+        return await self._change(ctx, desired)
 
     async def reset_vm(self, ctx: CallContext, request: r.ResetVmRequest) -> r.VmReply:
         """Request a hard reset."""
         desired = _desired_power(request.name, DesiredState.STARTED, PowerAction.RESET)
-        return await self._request_power(ctx, desired)
+        return await self._change(ctx, desired)
 
     async def restart_vm(self, ctx: CallContext, request: r.RestartVmRequest) -> r.VmReply:
         """Request a stop followed by a start. A stopped VM is started."""
@@ -215,7 +200,7 @@ class VmService:
             force=request.force,
             stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
         )
-        return await self._request_power(ctx, desired)
+        return await self._change(ctx, desired)
 
     async def stop_vm(self, ctx: CallContext, request: r.StopVmRequest) -> r.VmReply:
         """Request a graceful stop.
@@ -229,14 +214,24 @@ class VmService:
             force=request.force,
             stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
         )
-        return await self._request_power(ctx, desired)
+        return await self._change(ctx, desired)
 
-    async def _request_power(self, ctx: CallContext, desired: DesiredVm) -> r.VmReply:
+    async def _change(
+        self, ctx: CallContext, desired: DesiredVm, name_field: str = "name"
+    ) -> r.VmReply:
+        """Commit a change of an existing VM, and reply with the warnings of its plan."""
+        warnings: tuple[str, ...] = ()
+
         def decide(state: ClusterState) -> Decision:
-            _require_vm(state, desired.spec.name, "name")
-            return Decision(body=plan_vm(state, desired).body)
+            nonlocal warnings
+            _require_vm(state, desired.spec.name, name_field)
+            planned = plan_vm(state, desired)
+            warnings = planned.warnings
+            return Decision(body=planned.body)
 
-        return _reply(ctx.node_ctx, await ctx.commit(decide), desired.spec.name)
+        outcome = await ctx.commit(decide)
+        reply = _reply(ctx.node_ctx, outcome, desired.new_name or desired.spec.name)
+        return replace(reply, warnings=warnings)
 
     async def delete_vm(self, ctx: CallContext, request: r.DeleteVmRequest) -> r.VmReply:
         """Request deletion of a VM and its disk. A VM that is powered on requires `force`."""

@@ -9,13 +9,14 @@ import msgspec
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.volume import Volume, VolumeRecord
+from blixard.model.volume import Volume
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import describe_move, move_error, volume_disk
 
 
 class _ApplyMemo(Value, frozen=True):
@@ -109,7 +110,7 @@ class VolumeService:
 
     async def get_volume(self, ctx: CallContext, request: r.GetVolumeRequest) -> r.VolumeReply:
         """Return a volume, optionally waiting until its node has applied the latest change."""
-        await _wait_until_settled(ctx.node_ctx, request.name, request.wait_seconds)
+        await _wait_until_settled(ctx.node_ctx, request)
         _require_volume(ctx.node_ctx.state, request.name)
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
 
@@ -130,30 +131,37 @@ class VolumeService:
         return r.ListVolumesReply(volumes=volumes, next_page_token=token)
 
 
-async def _wait_until_settled(node_ctx: NodeContext, name: str, seconds: float) -> None:
+async def _wait_until_settled(node_ctx: NodeContext, request: r.GetVolumeRequest) -> None:
     """Wait until a volume has reached its desired state or is deleted.
 
     :raises BlixardError: DEADLINE_EXCEEDED, with the volume's current state.
     """
-    if _is_settled(node_ctx.state.volumes.get(name)) or not seconds:
+    name, seconds = request.name, request.wait_seconds
+    if _is_settled(node_ctx.state, request) or not seconds:
         return
     try:
         async with asyncio.timeout(seconds):
             async for _ in node_ctx.consensus.watch():
-                if _is_settled(node_ctx.state.volumes.get(name)):
+                if _is_settled(node_ctx.state, request):
                     return
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
     except TimeoutError as error:
         volume = node_ctx.state.volumes.get(name)
         detail = f": {volume.report.message}" if volume and volume.report.message else ""
         state = volume.state.value if volume else "gone"
+        if volume and volume.settled:
+            state = "moving"
         raise BlixardError(
             Code.DEADLINE_EXCEEDED, f"volume {name} is still {state} after {seconds:g} s{detail}"
         ) from error
 
 
-def _is_settled(volume: VolumeRecord | None) -> bool:
-    return volume is None or volume.settled
+def _is_settled(state: ClusterState, request: r.GetVolumeRequest) -> bool:
+    if (volume := state.volumes.get(request.name)) is None:
+        return True
+    disk = volume_disk(volume)
+    is_moving = describe_move(disk) and not move_error(disk)
+    return volume.settled and not (request.wait_for_move and is_moving)
 
 
 def _require_volume(state: ClusterState, name: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
@@ -12,15 +12,24 @@ from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.hypervisor.host.console_boot import boot_inode
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console import LineSearch, watch_directory
+from blixard.services.views import pending_changes
 from blixard.services.views import records as views
+from blixard.state.cluster import ClusterState
 from blixard.state.failover import can_delete_elsewhere
 from blixard.state.liveness import unreachable_reason
 
 _W = WaitCondition
+_CHANGES: Mapping[WaitCondition, Callable[[VmRecord, ClusterState], Iterable[PendingChange]]] = {
+    _W.UPDATED: pending_changes.live_changes,
+    _W.DISKS_MOVED: pending_changes.disk_moves,
+    _W.APPLIED: pending_changes.all_changes,
+}
+"""The conditions that concern pending changes, each with the changes that it covers."""
 
 
 def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
@@ -33,6 +42,20 @@ def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> t
             Code.FAILED_PRECONDITION, f"VM {record.name} failed: {record.report.message}"
         )
     return tuple(c.value for c in conditions if not _is_met(record, c))
+
+
+def _awaited_changes(record: VmRecord, state: ClusterState, condition: WaitCondition) -> list[str]:
+    """Describe the pending changes that keep a VM from meeting a condition in `_CHANGES`.
+
+    :raises BlixardError: FAILED_PRECONDITION if one of these changes has failed.
+    """
+    awaited = []
+    for change in _CHANGES[condition](record, state):
+        if change.state is ChangeState.FAILED:
+            raise change.as_error(record.name)
+        if condition is not _W.UPDATED or change.state is ChangeState.APPLYING:
+            awaited.append(change.message)
+    return awaited
 
 
 def _cannot_be_met(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
@@ -56,7 +79,8 @@ def _is_met(record: VmRecord, condition: WaitCondition) -> bool:
     if condition is _W.DEFINED:
         return state not in {VmState.CREATING, VmState.DELETING}
     if condition is _W.ADDRESS:
-        return state is VmState.RUNNING and bool(record.report.addresses)
+        is_current = bool(record.report.addresses) and not record.awaited_addresses
+        return state is VmState.RUNNING and is_current
     if condition is _W.AGENT:
         return state is VmState.RUNNING and record.report.agent_connected is True
     return not record.detaching if condition is _W.DETACHED else condition is _W.CONSOLE
@@ -94,7 +118,8 @@ class _Waiter:
     def __init__(self, node_ctx: NodeContext, request: r.WaitVmRequest) -> None:
         self._node_ctx = node_ctx
         self._name = request.name
-        self._conditions = request.conditions
+        self._conditions = [c for c in request.conditions if c not in _CHANGES]
+        self._change_conditions = [c for c in request.conditions if c in _CHANGES]
         self._text = request.console_text
         self.record = node_ctx.state.vm(request.name)
         self._uuid = "" if self.record is None else self.record.uuid
@@ -123,8 +148,12 @@ class _Waiter:
                 return True
             problem = "was deleted during the wait" if self._uuid else "does not exist"
             raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {problem}", field="name")
-        self._check_node_reachable(self.record)
+        if self._conditions:  # A wait for pending changes outlasts an outage of the node.
+            self._check_node_reachable(self.record)
         self._unmet = unmet_conditions(self.record, self._conditions)
+        for condition in self._change_conditions:
+            if awaited := _awaited_changes(self.record, self._node_ctx.state, condition):
+                self._unmet = (*self._unmet, f"{condition.value} ({'; '.join(awaited)})")
         if self._text and not await self._find_text(self.record):
             self._unmet = (*self._unmet, f"console text {self._text!r}")
         return not self._unmet
@@ -177,7 +206,7 @@ class _Waiter:
     def timeout_message(self, seconds: float) -> str:
         """Return the error message for a timeout."""
         assert self.record is not None
-        message = self.record.report.message
+        message = self.record.report.message if self._conditions else ""
         return (
             f"VM {self._name} was {self.record.state.value} after {seconds:g} s, still waiting "
             f"for: {', '.join(self._unmet)}" + (f" ({message})" if message else "")

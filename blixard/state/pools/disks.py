@@ -176,11 +176,17 @@ def moving_disk(state: ClusterState, vm: VmRecord) -> StoredDisk | None:
     return next((disk for disk in disks_of(state, vm) if disk.location.target is not None), None)
 
 
+def move_error(disk: StoredDisk) -> str:
+    """Return why the last attempt to move a disk failed, or '' if no failed move is pending."""
+    is_idle = disk.location.pool != disk.requested_pool and disk.location.target is None
+    return disk.location.error if is_idle else ""
+
+
 def describe_move(disk: StoredDisk) -> str:
     """Return the status of a disk that is not in its requested pool yet, and otherwise ''."""
     if disk.location.pool == disk.requested_pool:
         return ""
     target = describe_pool(disk.requested_pool)
-    if disk.location.error and disk.location.target is None:
+    if move_error(disk):
         return f"failed to move {disk.description} to {target}: {disk.location.error}"
     return f"moving {disk.description} to {target}"

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
@@ -27,7 +28,15 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.pools.disks import after_new_request
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, clones, crashes, forwards, permits, tenant_transfer
+from blixard.state.vm import (
+    addresses,
+    clones,
+    crashes,
+    forwards,
+    live_changes,
+    permits,
+    tenant_transfer,
+)
 from blixard.state.vm.snapshots import volume_change_blocker
 from blixard.state.vm.volumes import attach_volumes
 
@@ -169,6 +178,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     security_groups.check_vm(state, changed, vm)
     if body.new_name:
         changed = _with_new_name(state, changed, body.new_name)
+    if command.level >= LIVE_CHANGES_LEVEL:
+        changed = live_changes.track(vm, changed, fields)
     return vm_table.put(state, changed), vm.uuid
 
 
@@ -282,6 +293,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
     reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
+    if vm.awaited_addresses:
+        reported = live_changes.with_awaited_addresses(reported, vm.awaited_addresses)
     return vm_table.put(state, reported), vm.uuid
 
 

@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
 from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.hardware import DiskBus
 
 # The time limit for all detaches together, which must stay below the timeout of libvirt calls.
@@ -57,6 +57,7 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
             f"the guest of {domain.name} has not released {', '.join(unreleased)} yet: unmount the "
             "affected file systems in the guest, or restart the guest",
             retry_after=RETRY_AFTER_SECONDS,
+            reason=Reason.DEVICE_NOT_RELEASED,
         )
 
 

@@ -81,7 +81,8 @@ def run_all(*steps: Callable[[], None]) -> None:
     if len(errors) == 1:
         raise first
     message = "; ".join(error.message for error in errors)
-    raise BlixardError(first.code, message, retry_after=first.retry_after) from first
+    reason = first.reason if all(error.reason == first.reason for error in errors) else ""
+    raise BlixardError(first.code, message, retry_after=first.retry_after, reason=reason) from first
 
 
 def _resize(running: Any, domain: Domain) -> None:

@@ -8,7 +8,7 @@ when a guest needs it and lasts until the host reboots; libvirt never starts it 
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -35,17 +35,21 @@ def prepare(
     table: NetworkTable,
     owner: str,
     addresses: Mapping[str, str],
+    *,
+    all_macs: Sequence[str] = (),
 ) -> None:
     """Ensure that each NIC's network exists and that DHCP reserves `addresses`, by MAC.
 
     Raises FAILED_PRECONDITION if a bridge is missing, a network cannot be created, or the NICs'
     security groups cannot be enforced.
+
+    :param all_macs: the MACs of all the VM's NICs if `nics` is a subset, to number a NIC in errors.
     """
     nics = tuple(nics)
     table.security_groups.prepare({nic.mac for nic in nics})
     for index, nic in enumerate(nics):
         if nic.kind == BRIDGE:
-            _check_bridge(index, nic.source, table)
+            _check_bridge(all_macs.index(nic.mac) if all_macs else index, nic.source, table)
         elif nic.kind == NETWORK and nic.source == table.nat_name:
             _ensure_nat(connect, table, owner)
         elif nic.kind == NETWORK and nic.source.startswith(CLUSTER_NETWORK_PREFIX):

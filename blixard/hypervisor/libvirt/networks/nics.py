@@ -40,7 +40,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.neighbours import read_neighbours
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.hardware import NicModel
 
 LINK_DOWN_SECONDS = 1.0
@@ -98,7 +98,7 @@ def update_nics(
         if mac not in unreleased and (mac not in attached or read_nic(attached[mac]) != definition)
     ]
     models = {nic.mac: nic.model for nic in nics}
-    prepare(connect, to_connect, table, owner, dhcp_reservations(nics))
+    prepare(connect, to_connect, table, owner, dhcp_reservations(nics), all_macs=list(desired))
     for definition in to_connect:
         if definition.mac in attached:
             _connect(running, attached[definition.mac], definition)
@@ -116,6 +116,7 @@ def update_nics(
             "the interface is removed when the guest releases it, or at the guest's next start",
             field="nics",
             retry_after=RETRY_AFTER_SECONDS,
+            reason=Reason.DEVICE_NOT_RELEASED,
         )
 
 

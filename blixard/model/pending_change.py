@@ -1,0 +1,32 @@
+"""The changes of a VM that are saved, but have not taken effect yet."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code, Reason
+
+
+class ChangeState(StrEnum):
+    """Why a change has not taken effect."""
+
+    APPLYING = "applying"  # the node is at work, or will retry after a transient error
+    FAILED = "failed"
+    WAITING = "waiting"  # for the guest, an unreachable node, or another operation
+    MOVING = "moving"  # a disk moves to another pool in the background
+    RESTART_REQUIRED = "restart_required"
+
+
+class PendingChange(Value, frozen=True):
+    """A change that has not taken effect. `fields` names the settings, as far as they are known."""
+
+    state: ChangeState = ChangeState.APPLYING
+    fields: tuple[str, ...] = ()
+    message: str = ""
+
+    def as_error(self, vm: str) -> BlixardError:
+        """Return the error for a failed change of the named VM."""
+        return BlixardError(
+            Code.FAILED_PRECONDITION, f"VM {vm}: {self.message}", reason=Reason.CHANGE_FAILED
+        )
