@@ -9,6 +9,7 @@ identifies a node.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -55,6 +56,7 @@ from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router
 from blixard.transport.admission import Admission
 from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
+from blixard.transport.grpc.peer.handshakes import FIRST_CALL_SECONDS
 from blixard.transport.peer_streams import ServeStream
 
 if TYPE_CHECKING:
@@ -142,6 +144,7 @@ class PeerConnections:
                 address=self._address_of,
                 on_refusal=self._count_refusal,
                 is_relayed=self._is_relayed,
+                has_recent_join=self._has_recent_join,
             ),
             incarnation=self._incarnation,
             address=self.address,
@@ -351,6 +354,13 @@ class PeerConnections:
     def _is_member(self, name: str, member_id: int) -> bool:
         members = self._node.state.members
         return not members or (name in members and members[name].id == member_id)
+
+    def _has_recent_join(self) -> bool:
+        since_ms = (time.time() - 2 * FIRST_CALL_SECONDS) * 1000
+        return any(
+            member.joined_at_ms > since_ms and member.name != self._identity.name
+            for member in self._node.state.members.values()
+        )
 
     def _is_relayed(self, member_id: int) -> bool:
         return self.relay.is_relayed(member_id)

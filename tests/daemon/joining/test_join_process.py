@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.client import Client
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.consensus.storage.raft.identity import read_identity
@@ -17,8 +18,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.support.clusters.seed_node import SeedNode, node_settings, seed_node
-from tests.support.programs.daemon import scratch_directory
+from tests.support.clusters.seed_node import SeedNode, free_address, node_settings, seed_node
+from tests.support.programs.daemon import AFTER_IMPORTS, scratch_directory
 
 HOST = "127.0.0.1:7102"
 UNREACHABLE = "127.0.0.1:1"
@@ -117,3 +118,23 @@ async def test_host_that_never_received_the_state_can_leave_or_rejoin(
     async with AsyncClient(host.endpoint) as client:
         assert (await client.status()).cluster_id != first.state.cluster_id
     assert own_file.read_bytes() == b"precious"
+
+
+@pytest.mark.slow
+def test_the_port_tests_of_a_join_cause_no_warning(daemons: Daemons) -> None:
+    prelude = AFTER_IMPORTS + (
+        "from blixard.transport.grpc.peer import handshakes\nhandshakes.FIRST_CALL_SECONDS = 5.0\n"
+    )
+    api = free_address()
+    member, host = (
+        daemons(name=name, prelude=prelude, settings={"cluster.bind_address": free_address()})
+        for name in ("member", "host")
+    )
+    member.settings["transport.grpc.bind_address"] = api
+    member.start()
+    host.start()
+    with Client(member.endpoint) as inside, Client(host.endpoint) as outside:
+        outside.enter_cluster([api], inside.create_enrolment()[0])
+    member.wait_event("a connection had no certificate, which is expected during a join")
+    assert "refused a peer" not in member.log + host.log
+    assert "failed to send Raft messages" not in member.log

@@ -8,11 +8,14 @@ from contextlib import asynccontextmanager
 from functools import lru_cache
 from typing import Any
 
+import structlog
+
 from blixard.model.errors import BlixardError
 from blixard.security.node_identity import NodeIdentity, identity_from_pem
 from blixard.transport.admission import NO_IDENTITY, NOT_A_MEMBER, UNAUTHENTICATED, Admission
 from blixard.transport.grpc.peer.channels import INCARNATION_KEY
 
+_log = structlog.get_logger(__name__)
 _cached_identity = lru_cache(maxsize=256)(identity_from_pem)
 
 
@@ -21,6 +24,7 @@ class MembershipGuard:
 
     :param is_member: returns whether (name, number) is a current member.
     :param on_refusal: called for each refusal, with a reason from `blixard.transport.admission`.
+    :param has_recent_join: returns whether a host has just joined the cluster.
     """
 
     def __init__(
@@ -30,7 +34,9 @@ class MembershipGuard:
         incarnation: int,
         is_member: Callable[[str, int], bool],
         on_refusal: Callable[[str], None],
+        has_recent_join: Callable[[], bool],
     ) -> None:
+        self._on_refusal, self._has_recent_join = on_refusal, has_recent_join
         self._admission = Admission(
             identity, incarnation=incarnation, is_member=is_member, on_refusal=on_refusal
         )
@@ -80,6 +86,12 @@ class MembershipGuard:
 
     def record_unauthenticated(self) -> None:
         """Record a connection that ended or stalled before its peer was authenticated."""
+        if self._has_recent_join():
+            # A joining host tests this port without a certificate. gRPC does not reveal the caller,
+            # so the connection is still counted.
+            self._on_refusal(UNAUTHENTICATED)
+            _log.info("a connection had no certificate, which is expected during a join")
+            return
         self._admission.refuse(
             UNAUTHENTICATED,
             "",

@@ -54,6 +54,10 @@ class HandshakeTracker:
                 }
         self._seen[address] = now
 
+    def close(self) -> None:
+        """Report nothing more. A joining host closes its listener just after a test of its port."""
+        self._on_unauthenticated = lambda: None
+
     def _on_timeout(self) -> None:
         self._pending -= 1
         if self._authenticated:

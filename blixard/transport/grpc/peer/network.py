@@ -47,6 +47,7 @@ class PeerCallbacks:
       cluster state, every node counts as a member.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
     - `is_relayed`: whether this node or the given node has a relay.
+    - `has_recent_join`: whether a host has just joined, and so has tested this node's port.
     - `on_refusal`: called for each refused caller, with a reason from
       `blixard.transport.admission`. Feeds the metric ``blixard_peers_refused_total``.
     """
@@ -55,6 +56,7 @@ class PeerCallbacks:
     address: Callable[[int], str]
     on_refusal: Callable[[str], None] = lambda reason: None
     is_relayed: Callable[[int], bool] = lambda member: False
+    has_recent_join: Callable[[], bool] = lambda: False
 
 
 def _log_failure(error: BaseException) -> None:
@@ -85,6 +87,7 @@ class PeerNetwork:
         on_failure: Callable[[BaseException], None] = _log_failure,
     ) -> None:
         self._on_failure = on_failure
+        self._has_recent_join = peers.has_recent_join
         self.addresses = AddressBook(peers.address)
         self._channels = Channels(
             identity,
@@ -99,6 +102,7 @@ class PeerNetwork:
             incarnation=incarnation,
             is_member=peers.is_member,
             on_refusal=peers.on_refusal,
+            has_recent_join=peers.has_recent_join,
         )
         self._server = PeerServer(self._guard, on_contact=self.record_address)
         self.forwarder = Forwarder(self._channels)
@@ -211,6 +215,7 @@ class PeerNetwork:
                 on_lost=self._inbox.report_unreachable,
                 on_reached=self.addresses.record_reached,
                 on_unreachable=self.addresses.record_unreachable,
+                has_recent_join=self._has_recent_join,
                 on_failure=self._on_failure,
             )
         return sender

@@ -43,8 +43,11 @@ class Sender:
         on_reached: Callable[[int, str], None],
         on_unreachable: Callable[[int, str], None],
         on_failure: Callable[[BaseException], None],
+        has_recent_join: Callable[[], bool] = lambda: False,
     ) -> None:
         self._member = member
+        self._has_recent_join = has_recent_join
+        self._was_reached = False
         self._streams = streams
         self._encode = encode
         self._on_lost = on_lost
@@ -106,6 +109,7 @@ class Sender:
             await stream.wait_accepted()
             _log.info("connected to a member", member=self._member, address=stream.target)
             self._connected, self._last_logged_error, self._backoff = True, "", BACKOFF_MIN_SECONDS
+            self._was_reached = True
             self._on_reached(self._member, stream.target)
             while self._outbox.is_mid_batch or not stream.is_superseded:
                 if self._outbox:
@@ -120,11 +124,14 @@ class Sender:
 
     def _on_stream_failure(self, error: BlixardError) -> None:
         """Drop the queue, which would be stale after a reconnect, and let Raft resend."""
-        if str(error) != self._last_logged_error:
+        if not self._was_reached and self._has_recent_join():
+            # A host is admitted before it has restarted with its new certificate.
+            _log.debug("a member is not reachable yet", member=self._member, error=str(error))
+        elif str(error) != self._last_logged_error:
             _log.warning(
                 "failed to send Raft messages to a member", member=self._member, error=str(error)
             )
-        self._last_logged_error = str(error)
+            self._last_logged_error = str(error)
         if not self._connected:
             self._on_unreachable(self._member, self._target)
         self._streams.reset_backoff(self._member, MESSAGES)

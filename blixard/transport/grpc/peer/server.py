@@ -115,6 +115,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
 
     async def close(self, grace_seconds: float) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, and cancel the rest."""
+        self._handshakes.close()
         if self._server is not None:
             await self._server.stop(grace_seconds)
 
