@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -343,6 +343,12 @@ def rename_error_fields(**names: str) -> Iterator[None]:
         raise
 
 
+def _close_unused(fd: int) -> None:
+    # A mount that has failed reports an error, but the descriptor is released nevertheless.
+    with suppress(OSError):
+        os.close(fd)
+
+
 @asynccontextmanager
 async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
     """Open a file on this node for import.
@@ -354,7 +360,7 @@ async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
         async with asyncio.timeout(OPEN_SECONDS):
             fd = await run_abandonable(
                 lambda: open_beneath(node_ctx.image_ports.import_dirs, path),
-                undo=os.close,
+                undo=_close_unused,
                 name="open an import source",
             )
     except TimeoutError:
