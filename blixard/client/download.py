@@ -27,6 +27,8 @@ class FileTarget:
     def __init__(self, path: Path, *, overwrite: bool = False, mode: int = 0o666) -> None:
         self._path = path
         self._overwrite = overwrite
+        if os.path.isdir(path):  # noqa: PTH112 - Path.is_dir raises if access is denied
+            raise invalid("path", f"{path} is a directory: give the name of the file to write")
         if not overwrite and os.path.lexists(path):
             raise self._exists_error()
         self._temporary = path.with_name(f".{path.name[:100]}.{secrets.token_hex(8)}")

@@ -21,7 +21,7 @@ from blixard.model.formats.boot_state import BootState
 from blixard.model.governing import Amounts
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.requests import policies as g
-from blixard.model.vm import DesiredState, DiskSpec, Firmware, Power, WaitCondition
+from blixard.model.vm import DesiredState, DiskSpec, Firmware, NicSpec, Power, WaitCondition
 from blixard.services.backup.restore_files import remove_leftovers
 from tests.backups.conftest import IMAGE, SECRET
 from tests.support.clusters.in_process_node import InProcessNode
@@ -216,7 +216,7 @@ async def test_restore_handles_an_image_name_with_other_content(
     await back_up(node)
     await other.upload(seeded_bytes("another image", 1024))
     last = await restore(other, without_user_data=True, networks=("lan",))
-    assert last.warnings == ("the CD-ROM drive is left empty: the cluster has no image disc:1",)
+    assert last.warnings[0] == "the CD-ROM drive is left empty: the cluster has no image disc:1"
     assert other.vm("web1").image.startswith("web1:vm-")
     assert other.vm("web1").spec.nics[0].network == "lan"
     assert disks(other) == disks(node)
@@ -300,3 +300,15 @@ async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
         error = await expect_error(call)
         assert "by policy night" in error.message
         assert error.reason == Reason.POLICY_FORBIDS
+
+
+async def test_a_deleted_vm_that_loses_its_address_causes_a_warning(node: InProcessNode) -> None:
+    await node.apply(nics=(NicSpec(network="nat"),))
+    prefix, _, host = str(node.vm("web1").spec.nics[0].address).rpartition(".")
+    address = f"{prefix}.{11 if host == '10' else 10}"
+    await node.apply(nics=(NicSpec(network="nat", address=address),))
+    await back_up(node)
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", W.ABSENT)
+    warning = (await restore(node)).warnings[-1]
+    assert address in warning and "--keep-identity" in warning

@@ -190,6 +190,13 @@ async def test_a_manipulated_directory_cannot_escape_the_archive(
     assert "loop of symbolic links" in (await expect_error(read(node, "/d/self"))).message
 
 
+async def test_a_link_to_another_disk_is_explained(node: InProcessNode, tmp_path: Path) -> None:
+    image = ext4(tmp_path, {"file": b"x"})
+    run("debugfs", "-w", "-f", "-", image, given="symlink link /mnt/data/file\n")
+    await back_up_volume(node, image)
+    assert "link to '/mnt/data/file'" in (await expect_error(read(node, "/link"))).message
+
+
 @pytest.mark.long
 async def test_holes_and_preallocated_blocks_read_as_zeros(
     node: InProcessNode, tmp_path: Path

@@ -116,3 +116,10 @@ def test_full_disk_is_reported_and_leaves_no_file(
         target.write(0, b"x")
     target.discard()
     assert os.listdir(tmp_path) == []
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+def test_a_directory_is_no_target(tmp_path: Path, overwrite: bool) -> None:
+    with pytest.raises(BlixardError, match="is a directory") as caught:
+        FileTarget(tmp_path, overwrite=overwrite)
+    assert caught.value.code is Code.INVALID_ARGUMENT

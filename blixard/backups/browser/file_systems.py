@@ -75,6 +75,7 @@ class FileSystem:
         """
         trail = [self._inode(b"/", self._tsk.open_meta(self._tsk.info.root_inum))]
         pending, links = path.encode().split(b"/")[::-1], 0
+        target = b""
         while pending:
             name = pending.pop()
             if name == b"..":
@@ -84,6 +85,13 @@ class FileSystem:
                 if child is None or links > _LINKS_MAX:
                     problem = "does not exist" if child is None else "has a loop of symbolic links"
                     message = f"{shown(path)} {problem} in this partition of the backup"
+                    if child is None and target:
+                        message = (
+                            f"{shown(path)} leads through a symbolic link to "
+                            f"{shown(target.decode(errors='replace'))}, and the resulting path "
+                            "does not exist in this partition of the backup: give the target's "
+                            "path within its own disk and partition"
+                        )
                     raise BlixardError(Code.NOT_FOUND, message, field="path")
                 if child.kind is FileKind.SYMLINK:
                     target, links = self.link_target(child), links + 1

@@ -148,6 +148,18 @@ def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
         )
 
 
+def identity_warnings(old: Sequence[NicSpec], new: Sequence[NicSpec]) -> tuple[str, ...]:
+    """Warn about the addresses and ports that a deleted VM loses if it is restored as a new VM."""
+    kept = {nic.address for nic in new}
+    lost = [f"address {nic.address}" for nic in old if nic.address and nic.address not in kept]
+    lost += [f"forwarded port {forward.listener}" for nic in old for forward in nic.forwards or ()]
+    warning = (
+        f"the restored VM is a new VM, without the original's {', '.join(lost)}: to keep the "
+        "original values, delete the VM and restore it with --keep-identity"
+    )
+    return (warning,) if lost else ()
+
+
 def _adapt_nics(
     backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool
 ) -> tuple[NicSpec, ...]:

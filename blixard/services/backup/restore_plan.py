@@ -129,6 +129,8 @@ class RestorePlan:
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings
+        if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
+            self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if fenced_vm is not None:
             self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))
         return c.ImportVm(
