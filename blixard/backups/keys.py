@@ -12,7 +12,7 @@ import pyrage
 
 from blixard.backups.cipher import PLAIN, Cipher, KeyedCipher
 from blixard.fileio.sync import sync_directory
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.syntax.text_files import NotText, decode
 from blixard.security import keyfiles
 
@@ -45,11 +45,19 @@ def load_cipher(path: Path | None) -> Cipher:
         return _parse_key(decode(keyfiles.read_private(path)))
     except OSError as error:
         problem = f"cannot be read ({error.strerror}): copy the store's key to that path"
+    except BlixardError as error:  # The file is not private.
+        error.reason = Reason.STORE_KEY_UNREADABLE
+        raise
     except NotText as error:
         problem = f"is not a text file ({error})"
     except ValueError as error:
         problem = str(error)
-    raise BlixardError(Code.FAILED_PRECONDITION, f"the backup key {path} {problem}", field="store")
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"the backup key {path} {problem}",
+        field="store",
+        reason=Reason.STORE_KEY_UNREADABLE,
+    )
 
 
 def _parse_key(text: str) -> Cipher:

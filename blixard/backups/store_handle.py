@@ -32,7 +32,7 @@ from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
 from blixard.backups.store_io.path import StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 
 T = TypeVar("T")
 
@@ -80,6 +80,8 @@ class OpenStore:
         self.lease: Lease | None = None
         self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
         self.is_abandoned = False
+        self.key_error: str | None = None
+        """Why the key does not open the store; '' if it does, and None if that is unknown."""
         self._stack = ExitStack()
         # Do not use cached_property for these two. In Python 3.11, all instances share the
         # property's lock, so a store that hangs during opening would block every other store.
@@ -96,6 +98,7 @@ class OpenStore:
                     self.name, self.path, self.heartbeat_or_abort, cipher
                 )
             self.timeout = STEP_TIMEOUT_SECONDS
+            self.key_error = ""
         return self._directory
 
     @property
@@ -121,6 +124,8 @@ class OpenStore:
         try:
             yield
         except BlixardError as error:
+            if error.reason in {Reason.STORE_KEY_MISMATCH, Reason.STORE_KEY_UNREADABLE}:
+                self.key_error = error.message
             error.message = node_prefix(self._node) + error.message
             raise
 

@@ -70,6 +70,8 @@ class BackupStores:
         """Caches the chunk digests of backed-up base images, by store and image SHA-256."""
         self.health: dict[str, StoreHealth] = {}
         """The last known health of each store, for callers that must not wait for a store."""
+        self.key_errors: dict[str, str] = {}
+        """For each store, why the key did not open it at the last attempt, or ''."""
 
     def resolve_name(self, name: str) -> str:
         """Resolve a store name; '' means the only store.
@@ -114,17 +116,16 @@ class BackupStores:
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
         root = StorePath(self.paths[name], Connection(local_end))
-        handle = StoreHandle(
-            OpenStore(
-                name,
-                root,
-                index if indexed else None,
-                owner,
-                self._held_leases,
-                self.keys.get(name),
-                self._node,
-            )
+        store = OpenStore(
+            name,
+            root,
+            index if indexed else None,
+            owner,
+            self._held_leases,
+            self.keys.get(name),
+            self._node,
         )
+        handle = StoreHandle(store)
         handles[handle] = mounts
         handle.ended.add_done_callback(lambda _: handles.pop(handle))
         try:
@@ -132,6 +133,8 @@ class BackupStores:
                 await self._processes[name].attach(process_end)
             yield handle
         finally:
+            if store.key_error is not None:
+                self.key_errors[name] = store.key_error
             await handle.close()
 
     async def close(self) -> None:

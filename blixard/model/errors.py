@@ -59,6 +59,7 @@ class Reason(StrEnum):
     OFFLINE_ONLY = "offline_only"  # the VM cannot be migrated live
     NO_DIRECT_PATH = "no_direct_path"  # migration or replication lacks a TCP path between nodes
     STORE_KEY_MISMATCH = "store_key_mismatch"  # wrong, missing or unneeded backup encryption key
+    STORE_KEY_UNREADABLE = "store_key_unreadable"  # the key file is missing, invalid or not private
     FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters

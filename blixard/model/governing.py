@@ -20,6 +20,7 @@ class Policy(Value, frozen=True):
     text: str = ""
     built_in: bool = False
     changed_at_ms: int = 0
+    revision: int = 0
 
 
 class PolicyRecord(Value, frozen=True):
@@ -78,3 +79,4 @@ class TenantQuota(Value, frozen=True):
     own: bool = False
     backup_limits: BackupAmounts = BackupAmounts()
     backup_used: BackupAmounts | None = None
+    revision: int = 0

@@ -105,3 +105,4 @@ class Image(Value, frozen=True):
     tenant: str = ""
     placing: Placing = Placing()
     source: SourceFile | None = None
+    revision: int = 0

@@ -113,9 +113,13 @@ async def test_a_node_without_the_right_key_changes_nothing(
             message = (await expect_error(call)).message
             assert problem in message and "on node n1" in message
         assert problem in (await describe(node)).problem
+        assert problem in node.runtime.node_ctx.backups.key_errors[backup.store]
     assert stored_data(node) == before
+    listed = await node.call("ClusterService/ListProblems", r.ListProblemsRequest())
+    assert "is missing or wrong on n1" in str(listed.problems)
     use_key(node, key)
     assert await verify_backups(node) == {backup.id: ""}
+    assert not node.runtime.node_ctx.backups.key_errors[backup.store]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])

@@ -9,12 +9,14 @@ from msgspec.structs import replace
 
 from blixard.model.ha import FencedBy, HaMode, OnCrash
 from blixard.model.operation import OperationState
+from blixard.model.pending_change import ChangeState
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import NodeHealth, ReportHealth
+from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.members import (
     EnrolmentRecord,
     MemberPaths,
@@ -71,6 +73,7 @@ def append_ha_commands(entries: list[bytes]) -> None:
     _reservation_and_crash(log)
     _failovers(log)
     _handovers(log)
+    _live_changes(log)
 
 
 def _admission(log: Log, member: MemberRecord) -> c.AdmitMember:
@@ -220,6 +223,17 @@ def _failovers(log: Log) -> None:
     log.accept(_renewal(log), "h1")
     log.refuse(expire)
     log.accept(replace(expire, renewal=renewal + 1))
+
+
+def _live_changes(log: Log) -> None:
+    vm = log.state.vms["stale"]
+    spec = replace(vm.spec, disk_limit_iops=100)
+    log.accept(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=spec))
+    applied = ReportLiveChange(vm.uuid, vm.revision + 1)
+    log.refuse(replace(applied, revision=vm.revision), vm.node)
+    log.refuse(applied, "h2")
+    log.accept(replace(applied, state=ChangeState.FAILED, reason="no bridge"), vm.node)
+    log.accept(applied, vm.node)
 
 
 def _handovers(log: Log) -> None:

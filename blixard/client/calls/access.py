@@ -99,12 +99,13 @@ class AccessCalls(Calls):
         """List the authorization policies: the built-in policies first, then custom policies."""
         return (await self._unary(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
 
-    async def set_policy(self, name: str, text: str) -> g.PolicyReply:
+    async def set_policy(self, name: str, text: str, *, expect_revision: int = 0) -> g.PolicyReply:
         """Store Cedar policies under a name.
 
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         :raises BlixardError: with the reason, if the policies are rejected.
         """
-        return await self._unary(g.SetPolicyRequest(name=name, text=text), g.PolicyReply)
+        return await self._unary(g.SetPolicyRequest(name, text, expect_revision), g.PolicyReply)
 
     async def delete_policy(self, name: str) -> None:
         """Delete the policies stored under a name."""
@@ -127,13 +128,20 @@ class AccessCalls(Calls):
         return present(reply.quota, "quota")
 
     async def set_quota(
-        self, tenant: str, limits: Amounts, *, backup_limits: BackupAmounts | None = None
+        self,
+        tenant: str,
+        limits: Amounts,
+        *,
+        backup_limits: BackupAmounts | None = None,
+        expect_revision: int = 0,
     ) -> g.TenantQuotaReply:
         """Replace a tenant's limits, where 0 means unlimited.
 
         Without `backup_limits`, the tenant's backup limits are unchanged.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
-        request = g.SetTenantQuotaRequest(tenant, limits, backup_limits)
+        request = g.SetTenantQuotaRequest(tenant, limits, backup_limits, expect_revision)
         return await self._unary(request, g.TenantQuotaReply)
 
     async def remove_quota(self, tenant: str) -> None:

@@ -97,8 +97,13 @@ class ImageCopyCalls(Calls):
         return present(reply.rules, "rules")
 
     async def set_image_rules(
-        self, rules: ImageRules, update_mask: Sequence[str]
+        self, rules: ImageRules, update_mask: Sequence[str], *, expect_revision: int = 0
     ) -> r.ImageRulesReply:
-        """Change the image rules that `update_mask` names."""
-        request = r.SetImageRulesRequest(rules=rules, update_mask=tuple(update_mask))
+        """Change the image rules that `update_mask` names.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        """
+        request = r.SetImageRulesRequest(
+            rules=rules, update_mask=tuple(update_mask), expect_revision=expect_revision
+        )
         return await self._unary(request, r.ImageRulesReply)

@@ -528,6 +528,7 @@ class PutPolicy(Value, frozen=True, tag="put_policy"):
     """Creates or replaces a named authorization policy."""
 
     policy: PolicyRecord
+    before: str | UnsetType = UNSET  # if set, the text that the policy must still have
 
 
 class DropPolicy(Value, frozen=True, tag="drop_policy"):
@@ -540,6 +541,7 @@ class PutQuota(Value, frozen=True, tag="put_quota"):
     """Sets a tenant's limits."""
 
     quota: QuotaRecord
+    before: QuotaRecord | UnsetType | None = UNSET  # if set, the quota that must still be stored
 
 
 class DropQuota(Value, frozen=True, tag="drop_quota"):
@@ -585,6 +587,7 @@ class SetImageRules(Value, frozen=True, tag="set_image_rules"):
     """Replaces the cluster's rules for image replicas."""
 
     rules: ImageRules
+    before: ImageRules | UnsetType = UNSET  # if set, the rules that must still apply
 
 
 class NoteSilence(Value, frozen=True, tag="note_silence"):

@@ -118,6 +118,7 @@ class ApplyVmImageRequest(Value, frozen=True):
     placing: Placing | None = None
     placing_mask: tuple[str, ...] = ()
     checksum: str = ""
+    expect_revision: int = 0
 
 
 class ApplyVmImageReply(Value, frozen=True):

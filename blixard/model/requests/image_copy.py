@@ -167,8 +167,10 @@ class SetImageRulesRequest(Value, frozen=True):
 
     rules: ImageRules = ImageRules()
     update_mask: tuple[str, ...] = ()
+    expect_revision: int = 0
 
 
 class ImageRulesReply(Value, frozen=True):
     rules: ImageRules | None = None
     changed: bool = False
+    revision: int = 0

@@ -19,6 +19,7 @@ class SetPolicyRequest(Value, frozen=True):
 
     name: str = ""
     text: str = ""
+    expect_revision: int = 0
 
 
 class DeletePolicyRequest(Value, frozen=True):
@@ -53,6 +54,7 @@ class SetTenantQuotaRequest(Value, frozen=True):
     tenant: str = ""
     limits: Amounts = Amounts()
     backup_limits: BackupAmounts | None = None
+    expect_revision: int = 0
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

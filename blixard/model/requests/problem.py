@@ -38,6 +38,7 @@ class NodeObservations(Value, frozen=True):
     :param paths: the node's paths to the voters.
     :param hosted_relays: the URLs of the relays that run on the node's own host.
     :param damaged_backups: the number of damaged backups in each store that has any.
+    :param backup_key_errors: why the node's key does not open a backup store, by store.
     """
 
     not_ready_reason: str = ""
@@ -49,3 +50,4 @@ class NodeObservations(Value, frozen=True):
     memory_used_bytes: int = 0
     memory_total_bytes: int = 0
     damaged_backups: dict[str, int] = {}
+    backup_key_errors: dict[str, str] = {}

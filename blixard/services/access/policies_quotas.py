@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -15,6 +16,7 @@ from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
 from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -48,7 +50,8 @@ class PolicyService:
                 raise BlixardError(Code.FAILED_PRECONDITION, reason, field="text")
             old = state.policies.get(request.name)
             same = old is not None and old.text == request.text
-            return Decision(body=None if same else c.PutPolicy(policy=record))
+            before = old.text if old and request.expect_revision else UNSET
+            return Decision(body=None if same else c.PutPolicy(policy=record, before=before))
 
         outcome = await ctx.commit(decide)
         stored = ctx.node_ctx.state.policies.get(request.name)
@@ -92,8 +95,9 @@ class QuotaService:
             if backup_limits != BackupAmounts():
                 ctx.check_level(c.INTEGRITY_LEVEL)
                 quota = replace(quota, backup_limits=backup_limits)
-            same = state.quotas.get(request.tenant) == quota
-            return Decision(body=None if same else c.PutQuota(quota=quota))
+            old = state.quotas.get(request.tenant)
+            body = c.PutQuota(quota=quota, before=old if request.expect_revision else UNSET)
+            return Decision(body=None if old == quota else body)
 
         outcome = await ctx.commit(decide)
         view = _quota_view(ctx.node_ctx.state, request.tenant)
@@ -140,7 +144,12 @@ async def _policy_warnings(ctx: CallContext, text: str) -> tuple[str, ...]:
 
 
 def _policy_view(record: PolicyRecord) -> Policy:
-    return Policy(name=record.name, text=record.text, changed_at_ms=record.changed_at_ms)
+    return Policy(
+        name=record.name,
+        text=record.text,
+        changed_at_ms=record.changed_at_ms,
+        revision=content_revision(record.text),
+    )
 
 
 def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
@@ -152,6 +161,7 @@ def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
         used=used,
         own=tenant in state.quotas,
         backup_limits=quotas.backup_limits(state, tenant),
+        revision=quota_revision(state, tenant),
     )
 
 

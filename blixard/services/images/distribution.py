@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import requests as r
@@ -16,6 +17,7 @@ from blixard.model.image import Placing
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord
 from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.revisions import content_revision
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import matching_selector
@@ -62,7 +64,7 @@ async def replicate_vm_image(ctx: CallContext, request: r.ReplicateVmImageReques
 
 async def get_image_rules(ctx: CallContext, request: r.GetImageRulesRequest) -> r.ImageRulesReply:
     """Return the cluster's default rules for images."""
-    return r.ImageRulesReply(rules=ctx.node_ctx.state.image_rules)
+    return _rules_reply(ctx.node_ctx.state, changed=False)
 
 
 async def set_image_rules(ctx: CallContext, request: r.SetImageRulesRequest) -> r.ImageRulesReply:
@@ -73,10 +75,16 @@ async def set_image_rules(ctx: CallContext, request: r.SetImageRulesRequest) -> 
         rules = replace(state.image_rules, **given)
         check_replica_count(state, rules.replicas, "rules.replicas")
         same = rules == state.image_rules
-        return Decision(body=None if same else c.SetImageRules(rules=rules))
+        before = state.image_rules if request.expect_revision else UNSET
+        return Decision(body=None if same else c.SetImageRules(rules=rules, before=before))
 
     outcome = await ctx.commit(decide)
-    return r.ImageRulesReply(rules=ctx.node_ctx.state.image_rules, changed=outcome is not None)
+    return _rules_reply(ctx.node_ctx.state, changed=outcome is not None)
+
+
+def _rules_reply(state: ClusterState, *, changed: bool) -> r.ImageRulesReply:
+    rules = state.image_rules
+    return r.ImageRulesReply(rules=rules, changed=changed, revision=content_revision(rules))
 
 
 def merge_placement(

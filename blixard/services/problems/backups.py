@@ -9,7 +9,26 @@ from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.schedule import RunState
 from blixard.scheduler.backup.due import schedule_statuses
 from blixard.services.problems.facts import Facts
-from blixard.services.problems.text import join_reasons
+from blixard.services.problems.text import join_names, join_reasons
+
+
+def unusable_keys(facts: Facts) -> Iterator[Problem]:
+    """Report each store that some nodes cannot open because of its key."""
+    by_store: dict[str, dict[str, str]] = {}
+    for node, observed in facts.observations.items():
+        for store, error in observed.backup_key_errors.items():
+            by_store.setdefault(store, {})[node] = error
+    for store, errors in by_store.items():
+        yield Problem(
+            kind=ProblemKind.BACKUP_KEY_UNUSABLE,
+            subject=f"store/{store}",
+            severity=Severity.WARNING,
+            summary=f"the key of store {store} is missing or wrong on {join_names(errors)}",
+            detail=join_reasons(errors),
+            remedy="install the key, and check it with "
+            f"'blixard vm backup stores --node {min(errors)}'",
+            node=min(errors) if len(errors) == 1 else "",
+        )
 
 
 def damaged(facts: Facts) -> Iterator[Problem]:

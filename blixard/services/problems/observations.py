@@ -52,6 +52,9 @@ class Observer:
             hosted_relays=self._hosted_relays,
             memory_used_bytes=usage.memory_used_bytes,
             memory_total_bytes=usage.memory_total_bytes,
+            backup_key_errors={
+                store: error for store, error in node_ctx.backups.key_errors.items() if error
+            },
             damaged_backups={
                 store: len(health.damaged_backups)
                 for store, health in node_ctx.backups.health.items()

@@ -42,6 +42,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     vms.all_vms,
     operations.waiting_migrations,
     operations.recent_failures,
+    backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
 )

@@ -24,6 +24,7 @@ from blixard.model.vm_fields import BY_NAME, SETTINGS, FieldType, differing
 from blixard.model.volume import Volume, VolumeRecord, VolumeState
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import DeclaredVm
+from blixard.services.base.revisions import image_revision
 from blixard.services.base.yaml_text import dump
 from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
@@ -263,6 +264,7 @@ def image(record: ImageRecord, state: ClusterState, *, used_by: int | None = Non
         tenant=record.owner,
         placing=record.placed,
         source=record.source or None,
+        revision=image_revision(record.placed),
     )
 
 

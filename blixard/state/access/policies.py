@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -16,6 +17,9 @@ RuleResult = tuple[ClusterState, str]
 def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> RuleResult:
     """Store a policy text under its name."""
     policy = replace(body.policy, changed_at_ms=state.clock_ms)
+    old = state.policies.get(policy.name)
+    if body.before is not UNSET and (old is None or old.text != body.before):
+        raise Refused(Code.CONFLICT, f"policy {policy.name} was changed concurrently")
     if len(policy.text.encode()) > POLICY_BYTES_MAX:
         raise Refused(
             Code.INVALID_ARGUMENT, f"too long: at most {POLICY_BYTES_MAX} bytes", field="text"

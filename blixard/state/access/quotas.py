@@ -46,6 +46,8 @@ _REQUEST_FIELDS = {
 def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> RuleResult:
     """Set a tenant's limits."""
     tenant = body.quota.tenant
+    if body.before is not UNSET and body.before != state.quotas.get(tenant):
+        raise Refused(Code.CONFLICT, f"the quota of tenant {tenant} was changed concurrently")
     if tenant not in state.quotas and len(state.quotas) >= QUOTAS_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED, f"the limit of {QUOTAS_MAX} tenants with quotas is reached"

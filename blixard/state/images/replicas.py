@@ -166,6 +166,8 @@ def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterabl
 
 def set_rules(state: ClusterState, command: c.Command, body: c.SetImageRules) -> RuleResult:
     """Replace the cluster's rules for image replicas."""
+    if body.before is not UNSET and body.before != state.image_rules:
+        raise Refused(Code.CONFLICT, "the image rules were changed concurrently")
     return replace(state, image_rules=body.rules), "images"
 
 

@@ -21,13 +21,15 @@ NEWER_FIELDS |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}
 NEWER_FIELDS_BY_REQUEST = {
     r.ShareVmImageRequest: IMPORTS,
-    r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask"},
+    r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask", "expect_revision"},
     r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers"},
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
     r.ImportVmRequest: {"tenant", "networks", "dry_run", "root_disk"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels"},
-    g.SetTenantQuotaRequest: {"backup_limits"},
+    g.SetTenantQuotaRequest: {"backup_limits", "expect_revision"},
+    g.SetPolicyRequest: {"expect_revision"},
+    r.GetVolumeRequest: {"wait_for_move"},
     r.AdmitMigrationRequest: {"native_tls"},
     r.MeasureVmRequest: {"probe_target"},
     r.RestoreVmDiskRequest: set[str](),

@@ -10,8 +10,11 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import Amounts
+from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
+from blixard.model.requests import policies as p
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
@@ -75,3 +78,40 @@ async def test_the_revision_is_not_forwarded_to_an_older_leader(node: InProcessN
     with pytest.raises(BlixardError) as caught:
         check_levels(replace(node.state, level=18), r.ApplyVmRequest(expect_revision=1), 0)
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "expect_revision")
+
+
+def settings_request(kind: str, number: int, sha256: str) -> Any:
+    text = f"// {number}\npermit (principal, action, resource);"
+    placing = Placing(pins=(f"rack={number}",))
+    return {
+        "policy": p.SetPolicyRequest(name="a", text=text),
+        "quota": p.SetTenantQuotaRequest(tenant="a", limits=Amounts(vms=number)),
+        "defaults": r.SetImageRulesRequest(ImageRules(versions=number), ("versions",)),
+        "image": r.ApplyVmImageRequest(
+            name="tiny",
+            version="1",
+            sha256=sha256,
+            metadata={"number": str(number)},
+            placing=placing,
+            placing_mask=("pins",),
+        ),
+    }[kind]
+
+
+@pytest.mark.parametrize("kind", ["policy", "quota", "defaults", "image"])
+async def test_settings_without_a_counter_have_a_revision(node: InProcessNode, kind: str) -> None:
+    async def update(number: int, revision: int) -> int:
+        request = settings_request(kind, number, node.state.images["tiny:1"].sha256)
+        key = next(method.key for method in METHODS if method.request is type(request))
+        reply = await node.call(key, replace(request, expect_revision=revision))
+        return int(getattr(reply, kind, reply).revision)
+
+    first = await update(1, 0)
+    results = await asyncio.gather(update(2, first), update(3, first), return_exceptions=True)
+    (second,) = (result for result in results if isinstance(result, int))
+    (error,) = (result for result in results if isinstance(result, BlixardError))
+    assert error.code is Code.CONFLICT
+    with pytest.raises(BlixardError) as caught:
+        await update(4, first)
+    assert (caught.value.code, caught.value.field) == (Code.CONFLICT, "expect_revision")
+    assert await update(4, second) not in {first, second}

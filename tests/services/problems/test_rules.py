@@ -17,11 +17,13 @@ from blixard.model import standby
 from blixard.model.cluster import MemberClock
 from blixard.model.ha import HaMode
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
+from blixard.model.pending_change import ChangeState
 from blixard.model.placement import CordonRecord, RoomRecord
 from blixard.model.problem import ProblemKind, Severity
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
+from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
@@ -182,6 +184,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("volume_detached", "volume/data", "when node n1 is back",
      [add_unreplicated_volume, lose("n1"), World.seconds_until_failover]),
     ("vm_deletion_waiting", "vm/web", "recover web", [on_pool, lose("n1"), vm(deleting=True)]),
+    ("vm_change_failed", "vm/web", "repeat the change",
+     [vm(live_change=LiveChange(1, ("nics",), ChangeState.FAILED, "no bridge"))]),
     ("vm_restart_required", "vm/web", "restart web",
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),
@@ -189,6 +193,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("migration_waiting", "operation/2b", "bring back n2",
      [migration(OperationState.COMPLETING), lose("n2")]),
     ("operation_failed", "operation/2b", "show 2b", [migration(OperationState.FAILED)]),
+    ("backup_key_unusable", "store/nas", "--node n2",
+     [observe("n2", backup_key_errors={"nas": "no key"})]),
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
     ("backup_failing", "schedule/often", "show often",
      [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
