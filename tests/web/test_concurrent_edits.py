@@ -7,6 +7,7 @@ import re
 import pytest
 from playwright.sync_api import Route, expect
 
+from blixard.model.governing import Amounts
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from tests.support.web.accessibility import assert_accessible
@@ -80,3 +81,19 @@ def test_an_attached_volume_is_not_detached(ui: Ui, cluster: WebCluster) -> None
         client.delete_vm("edited", force=True)
         client.wait_vm("edited", [WaitCondition.ABSENT])
         client.delete_volume("theirs")
+
+
+def test_a_lowered_quota_is_not_raised_again(ui: Ui, cluster: WebCluster) -> None:
+    client = cluster.client
+    client.set_quota("edited", Amounts(vms=9))
+    try:
+        page = ui.open("/access/quotas")
+        choose(page, "Actions for edited", "Set limits")
+        dialog = change(page, "quota.set")
+        fill(dialog, **{"limits.vcpus": "4"})
+        client.set_quota("edited", Amounts(vms=2))
+        dialog.locator("[data-confirm]").click()
+        expect(dialog.get_by_role("group", name="Conflict")).to_contain_text("vms")
+        assert client.quota("edited").limits == Amounts(vms=2)
+    finally:
+        client.remove_quota("edited")

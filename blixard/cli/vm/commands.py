@@ -29,9 +29,10 @@ from blixard.cli.vm import cloud_init
 from blixard.cli.vm.dry_run import show_placement
 from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
+from blixard.model.pending_change import ChangeState
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
-from blixard.model.vm import DesiredState, NicSpec, WaitCondition
+from blixard.model.vm import DesiredState, NicSpec, Vm, WaitCondition
 
 FIRST_BOOT_NOTE = (
     "cloud-init reads user-data only at the first boot. If the guest has already "
@@ -166,13 +167,16 @@ async def update(
         str,
         typer.Option(metavar="TENANT", help="Transfer the VM and its volumes to this tenant."),
     ] = "",
+    wait: Wait = True,
+    wait_timeout: Timeout = None,
     **settings: Any,
 ) -> None:
     """Change a VM's settings.
 
     Settings that you do not give are unchanged. --label, --nic and --volume each replace the
-    complete list, so a volume that you omit is detached. The command reports whether the VM must be
-    restarted to apply the change.
+    complete list, so a volume that you omit is detached. The command waits until the VM's node has
+    applied the change, and reports what is still pending, such as a restart. Repeat the command to
+    retry a change that has failed.
 
     Examples:
         blixard vm update web1 --vcpus 4 --memory 8GiB
@@ -215,16 +219,41 @@ async def update(
     vm = await session.client.update_vm(
         spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
     )
+    is_retry = _has_failed_change(before) and not _has_failed_change(vm)
+    if wait:
+        with vm_spinner(session, f"changing {name}", name):
+            vm = await session.client.wait_vm_update(
+                vm,
+                (*mask, "platform") if platform else mask,
+                timeout_seconds=effective_timeout(wait_timeout),
+            )
     user_data_changed = vm.user_data_sha256 != before.user_data_sha256
-    changed = user_data_changed or any(
-        getattr(vm, part) != getattr(before, part) for part in ("spec", "platform", "home")
+    changed = (
+        is_retry
+        or user_data_changed
+        or any(getattr(vm, part) != getattr(before, part) for part in ("spec", "platform", "home"))
     )
     done = "changed" if changed else "unchanged"
     if vm.tenant != before.tenant:
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
     restart_hint = "; restart it to apply the change" if vm.status.reboot_required else ""
     lines = [FIRST_BOOT_NOTE] if user_data_changed else []
-    session.show_result(vm, f"{name} is {done}{restart_hint}", *lines)
+    session.show_result(vm, f"{name} is {done}{restart_hint}", *lines, *_pending_lines(vm))
+
+
+def _has_failed_change(vm: Vm) -> bool:
+    return any(change.state is ChangeState.FAILED for change in vm.status.pending_changes)
+
+
+def _pending_lines(vm: Vm) -> list[str]:
+    """Describe the pending changes other than a restart, and how to wait for them."""
+    changes = [c for c in vm.status.pending_changes if c.state is not ChangeState.RESTART_REQUIRED]
+    lines = [change.message for change in changes]
+    if changes and not _has_failed_change(vm):
+        only_moves = all(change.state is ChangeState.MOVING for change in changes)
+        condition = WaitCondition.DISKS_MOVED if only_moves else WaitCondition.APPLIED
+        lines.append(f"to wait, run 'blixard vm wait {vm.spec.name} --for {condition}'")
+    return lines
 
 
 @command("vm wait")
@@ -243,7 +272,8 @@ async def wait_(
     """Wait until a VM meets a condition.
 
     A condition is a power state, an IP address, a connected guest agent, a text in the serial log,
-    or the VM's deletion.
+    or the VM's deletion. After a change, 'updated' waits for the VM's node, 'disks_moved' for moves
+    to another pool, and 'applied' for all pending changes, including those that need a restart.
 
     Examples:
         blixard vm wait web1 --for agent --timeout 10m

@@ -6,16 +6,38 @@ import { ApiError, asApiError } from "./errors.js";
 /** @typedef {Record<string, any>} Fields */
 /** @typedef {{spec: Fields, revision: number}} Revision */
 
+/** @typedef {(request: Fields, read: (method: Method, request: object) => Promise<Fields>) => Promise<Revision>} Reader */
+
+/** @type {(method: Method, field: string) => Reader} */
+const byName = (method, field) => async (request, read) => (await read(method, { name: request.spec.name }))[field];
+
 /**
- * For each update, the method that reads the resource, and the field of its reply.
- * @type {Record<string, [Method, string]>}
+ * For each update, the function that reads the resource again.
+ * @type {Record<string, Reader>}
  */
 const READERS = {
-  "BackupScheduleService/SetBackupSchedule": ["BackupScheduleService/GetBackupSchedule", "schedule"],
-  "NetworkService/SetNetwork": ["NetworkService/GetNetwork", "network"],
-  "PoolService/SetPool": ["PoolService/GetPool", "pool"],
-  "SecurityGroupService/SetSecurityGroup": ["SecurityGroupService/GetSecurityGroup", "group"],
-  "VmService/ApplyVm": ["VmService/GetVmStatus", "vm"],
+  "BackupScheduleService/SetBackupSchedule": byName("BackupScheduleService/GetBackupSchedule", "schedule"),
+  "NetworkService/SetNetwork": byName("NetworkService/GetNetwork", "network"),
+  "PoolService/SetPool": byName("PoolService/GetPool", "pool"),
+  "SecurityGroupService/SetSecurityGroup": byName("SecurityGroupService/GetSecurityGroup", "group"),
+  "VmService/ApplyVm": byName("VmService/GetVmStatus", "vm"),
+  "ClusterService/SetImageRules": async (_, read) => {
+    const { rules, revision } = await read("ClusterService/GetImageRules", {});
+    return { spec: rules, revision };
+  },
+  "PolicyService/SetPolicy": async ({ name }, read) => {
+    const { policies } = await read("PolicyService/ListPolicies", {});
+    const policy = policies.find((/** @type {Fields} */ other) => other.name === name && !other.built_in);
+    return { spec: { text: policy?.text ?? "" }, revision: policy?.revision ?? 0 };
+  },
+  "QuotaService/SetTenantQuota": async ({ tenant }, read) => {
+    const { quota } = await read("QuotaService/GetTenantQuota", { tenant });
+    return { spec: quota.limits, revision: quota.revision };
+  },
+  "VmImageService/ApplyVmImage": async ({ name, version }, read) => {
+    const { image } = await read("VmImageService/GetVmImage", { name, version });
+    return { spec: image.placing, revision: image.revision };
+  },
 };
 const ATTEMPTS = 5;
 
@@ -50,14 +72,14 @@ export class Edit {
 
   /**
    * @param {Method} method
-   * @param {Fields} request With `spec` and `update_mask`.
+   * @param {Fields} request Without a mask, the request replaces all fields.
    * @param {Parameters<typeof callToEnd>[2]} [options]
    * @throws {EditConflict}
    */
   async send(method, request, options) {
     let isSupported = true;
     for (let attempt = 1; ; attempt++) {
-      this.checkFields(request.update_mask);
+      this.checkFields(request.update_mask ?? request.placing_mask ?? Object.keys(this.seen));
       try {
         const precondition = isSupported ? { expect_revision: this.latest.revision } : {};
         return await callToEnd(method, { ...request, ...precondition }, options);
@@ -67,10 +89,8 @@ export class Edit {
         // During an upgrade, a node may refuse the field. The comparison of the fields is then the only check.
         isSupported = error.code === "conflict";
       }
-      const [reader, field] = READERS[method];
-      /** @type {Fields} */
-      const reply = await callToEnd(reader, { name: request.spec.name }, { signal: options?.signal });
-      this.latest = reply[field];
+      const signal = options?.signal;
+      this.latest = await READERS[method](request, (reader, query) => callToEnd(reader, query, { signal }));
     }
   }
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import Volume, VolumeState
 from tests.cli.conftest import Run
@@ -133,3 +134,29 @@ async def test_volume_conflicts_with_no_volumes(run: Run, cluster: ApiNode) -> N
     result = await run("vm", "update", "web1", "--volume", "data", "--no-volumes")
     assert result.code == 2
     assert cluster.calls == []
+
+
+@pytest.mark.usefixtures("silent_node")
+async def test_update_fails_until_the_node_can_attach(run: Run, cluster: ApiNode) -> None:
+    await run(*VM)
+    attach = ("vm", "update", "web1", "--volume", "data,size=1MiB")
+    error = BlixardError(Code.FAILED_PRECONDITION, "no free PCI port")
+    cluster.node.fail = lambda call, _: error if call == "update" else None
+    for _ in range(2):
+        result = await run(*attach)
+        assert result.code == 1 and "no free PCI port" in result.err
+    assert (await run("vm", "wait", "web1", "--for", "applied")).code == 1
+    cluster.node.fail = lambda call, _: None
+    assert await run(*attach) == (0, "web1 is changed\n", "")
+
+
+@pytest.mark.usefixtures("silent_node")
+async def test_the_next_command_can_rely_on_an_update(run: Run, cluster: ApiNode) -> None:
+    await run(*VM, "--no-start")
+    await run("vm", "update", "web1", "--volume", "data,size=1MiB")
+    assert cluster.node.state.volumes["data"].state is VolumeState.READY
+    await run("vm", "update", "web1", "--no-volumes")
+    assert not cluster.node.vm("web1").detaching
+    assert (
+        "--for applied" in (await run("vm", "update", "web1", "--disk", "64MiB", "--no-wait")).out
+    )

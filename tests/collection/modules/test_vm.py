@@ -72,6 +72,26 @@ def test_volume_that_the_guest_does_not_release_causes_a_warning(
     assert strict["error"]["code"] == "deadline_exceeded"
 
 
+def test_a_failed_change_fails_each_run_until_it_is_applied(
+    task: Task, daemon: DaemonProcess
+) -> None:
+    task("vm", name="a", state="started", **SMALL)
+    uuid = task("volume", name="misplaced", size=1)["volume"]["uuid"]
+    (file,) = daemon.data_dir.rglob(f"{uuid}*")
+    hidden = file.rename(daemon.root / "misplaced")
+    attach = {"name": "a", "disks": [{"volume": "misplaced"}]}
+    for _ in range(2):
+        assert "is missing" in task("vm", fails=True, **attach)["msg"]
+    assert "is missing" in task("vm", name="a", state="started")["warnings"][0]
+    hidden.rename(file)
+    assert [task("vm", wait_for=["applied"], **attach)["changed"] for _ in range(2)] == [
+        True,
+        False,
+    ]
+    task("vm", name="a", disks=[])
+    task("volume", name="misplaced", state="absent", wait_for_move=True)
+
+
 def test_volumes_are_listed_by_their_vm(task: Task) -> None:
     task("vm", name="a", disks=[{"volume": "its", "size": 1}], **SMALL)
     task("volume", name="spare", size=1)

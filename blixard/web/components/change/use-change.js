@@ -6,6 +6,7 @@ import { Edit, senderFor } from "../../api/revisions.js";
 import { href } from "../../app/router.js";
 import { sleep } from "../../lib/timing.js";
 import { toast } from "../toast.js";
+import { awaitVmUpdate } from "./vm-update.js";
 
 /** @import { ApiError } from "../../api/errors.js" */
 /** @import { EditConflict, Revision } from "../../api/revisions.js" */
@@ -125,8 +126,10 @@ export function useChange(options) {
     setBusy(true);
     setFailure(null);
     let reply;
+    let hostError;
     try {
       reply = await (run ? run({ signal, requestId, report: setProgress }) : send(method, request, { requestId }));
+      if (method === "VmService/ApplyVm" && !run) ({ reply, hostError } = await awaitVmUpdate(request, reply));
     } catch (thrown) {
       const error = asApiError(thrown);
       // A plain call goes on after its dialog has been closed, and its failure must not go unnoticed.
@@ -138,7 +141,9 @@ export function useChange(options) {
       setBusy(false);
       setProgress(null);
     }
-    announce(success, reply);
+    // The form closes in both cases, because its input is saved. The form for editing the VM offers another attempt.
+    if (hostError) toast({ tone: "danger", title: "The change is saved, but was not applied", message: hostError });
+    else announce(success, reply);
     if (!signal.aborted) onDone?.(reply);
     reloadAll();
   };

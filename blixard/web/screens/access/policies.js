@@ -84,6 +84,7 @@ function SetDialog({ policy, policies = [], onClose }) {
   const summary = text && html`<${Check} text=${text} replaced=${replaced} />`;
   return html`<${ChangeDialog} kind="policy.set" title=${policy ? `Edit the policy ${name}` : "Add a policy"} confirm="Save"
     method=${SET} request=${name && text ? { name, text } : null} summary=${summary}
+    base=${policy && { spec: { text: policy.text }, revision: policy.revision }}
     success=${`Saved the policy ${name}`} onClose=${onClose}>
     ${!policy && html`<${TextField} label="Name" name="name" required value=${name} onChange=${setName} />`}
     <${TextArea} label="Cedar text" name="text" mono required rows=${8} placeholder=${EXAMPLE} value=${text} onChange=${setText} />

@@ -122,6 +122,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
   };
   return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
     confirm="Save" method=${SET} request=${tenant ? { tenant, limits } : null}
+    base=${quota && { spec: quota.limits, revision: quota.revision }}
     summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(limits)} />`}
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${

@@ -130,6 +130,7 @@ export function PlacementDialog({ image, onClose }) {
   };
   return html`<${ChangeDialog} kind="image.placement" title=${`Replicas of ${referenceOf(image)}`} confirm="Save" dryRun
     method="VmImageService/ApplyVmImage" request=${request} context=${{ placing: image.placing }}
+    base=${{ spec: image.placing, revision: image.revision }}
     success=${`Changed the replicas of ${referenceOf(image)}`} onClose=${onClose}>
     <${NumberField} label="Minimum number of replicas" name="placing.replicas" min=${0} value=${replicas}
       onChange=${setReplicas} hint="0 uses the cluster's default." />

@@ -88,9 +88,9 @@ export default function Images({ query }) {
     `${referenceOf(image)} ${image.tenant}`.toLowerCase().includes(search.toLowerCase()),
   );
   const total = images.reduce((sum, image) => sum + image.size_bytes, 0);
-  const rules = useCall("ClusterService/GetImageRules", {}).data?.rules;
+  const { rules, revision = 0 } = useCall("ClusterService/GetImageRules", {}).data ?? {};
   const actions = html`
-    <${Button} needs="ClusterService/SetImageRules" disabled=${!rules} onClick=${() => rules && openDialog(RulesDialog, { rules })}>Rules<//>
+    <${Button} needs="ClusterService/SetImageRules" disabled=${!rules} onClick=${() => rules && openDialog(RulesDialog, { rules, revision })}>Rules<//>
     <${Button} icon="download" needs="VmImageService/FetchVmImage" onClick=${() => openDialog(FetchDialog, {})}>Fetch from URL<//>
     <${Button} kind="primary" icon="upload" needs="VmImageService/UploadVmImage" onClick=${() => openDialog(UploadDialog, {})}>
       Upload image

@@ -5,8 +5,8 @@ import { html } from "../../lib/html.js";
 
 /** @typedef {Schema<"ImageRules">} Rules */
 
-/** @param {{rules: Rules, onClose: () => void}} props */
-export function RulesDialog({ rules, onClose }) {
+/** @param {{rules: Rules, revision: number, onClose: () => void}} props */
+export function RulesDialog({ rules, revision, onClose }) {
   const [draft, setDraft] = useState(rules);
   const names = /** @type {(keyof Rules)[]} */ (Object.keys(draft));
   const changed = names.filter((name) => draft[name] !== null && draft[name] !== rules[name]);
@@ -19,7 +19,7 @@ export function RulesDialog({ rules, onClose }) {
     value: draft[name],
     onChange: (/** @type {unknown} */ value) => setDraft((old) => ({ ...old, [name]: value })),
   });
-  return html`<${ChangeDialog} kind="image.rules" title="Image rules" confirm="Save"
+  return html`<${ChangeDialog} kind="image.rules" title="Image rules" confirm="Save" base=${{ spec: rules, revision }}
     method="ClusterService/SetImageRules" request=${request} summary=${request && "The rules will apply to all images and hosts."}
     success="Changed the image rules" onClose=${onClose}>
     <${Checkbox} label="Start new VMs while their image arrives" ...${bind("streaming")}

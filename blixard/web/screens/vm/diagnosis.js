@@ -7,7 +7,7 @@ import { capitalize, count, mib } from "../../lib/format.js";
  * @property {Tone} tone
  * @property {string} title
  * @property {string} text
- * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console")[]} [remedies] Names of actions.
+ * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit")[]} [remedies] Names of actions.
  */
 
 /**
@@ -18,7 +18,7 @@ import { capitalize, count, mib } from "../../lib/format.js";
 function paragraph(message, ...sentences) {
   const quoted =
     message &&
-    `${/^(the|a|no|its|waiting|migrating|streaming|cannot) /.test(message) ? capitalize(message) : message}.`;
+    `${/^(the|a|no|its|waiting|migrating|streaming|cannot|moving|failed) /.test(message) ? capitalize(message) : message}.`;
   return [quoted, ...sentences].filter(Boolean).join(" ");
 }
 
@@ -106,6 +106,7 @@ function explainState(vm, host, onSharedPool) {
       if (streaming && message.startsWith("streaming image")) {
         return { tone: "info", title: "The VM is running while its image arrives", text };
       }
+      if (vm.status.pending_changes.some((change) => change.message.includes(message))) return null;
       return message ? { tone: "warn", title: "The VM is running, with a warning", text } : null;
     default:
       return { tone: "info", title: `The VM is ${state}`, text };
@@ -128,6 +129,17 @@ function pendingChanges({ spec, status }) {
 }
 
 /**
+ * Describes the changes in some states as one finding.
+ * @param {Schema<"Vm">} vm
+ * @param {Schema<"ChangeState">[]} states
+ * @param {Omit<Finding, "text">} finding
+ */
+function changesIn({ status }, states, finding) {
+  const changes = status.pending_changes.filter(({ state }) => states.includes(state));
+  return changes.length > 0 && { ...finding, text: changes.map(({ message }) => paragraph(message)).join(" ") };
+}
+
+/**
  * Returns the findings about a VM, the most important first.
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host Undefined for a user who cannot see hosts.
@@ -142,6 +154,8 @@ export function diagnose(vm, host, onSharedPool) {
     explainState(vm, host, onSharedPool),
     disk_damage && { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] },
     vm.reverting_to && { tone: "info", title: `The VM is being reverted to the snapshot ${vm.reverting_to}`, text: "" },
+    changesIn(vm, ["failed"], { tone: "danger", title: "A saved change was not applied", remedies: ["edit"] }),
+    changesIn(vm, ["applying", "waiting", "moving"], { tone: "info", title: "A change is pending" }),
     reboot_required && {
       tone: "warn",
       title: "Some changes need a restart",

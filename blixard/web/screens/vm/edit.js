@@ -15,13 +15,27 @@ import {
 
 /** @import { Draft } from "./form-request.js" */
 
-/** @param {{name: string, spec: Schema<"VmSpec">, revision: number}} props */
-function EditForm({ name, spec, revision }) {
+/**
+ * Returns the request that repeats a failed change, or null. The API does not return the user-data, and a failed
+ * disk move is retried automatically.
+ * @param {Schema<"VmSpec">} spec
+ * @param {Schema<"PendingChange">[]} pending
+ */
+function retryRequest(spec, pending) {
+  const failed = pending.flatMap(({ state, fields }) => (state === "failed" ? fields : []));
+  const values = Object.entries(spec).filter(([key]) => failed.includes(key) && key !== "user_data" && key !== "pool");
+  if (values.length === 0) return null;
+  return { spec: { name: spec.name, ...Object.fromEntries(values) }, update_mask: values.map(([key]) => key) };
+}
+
+/** @param {{name: string, spec: Schema<"VmSpec">, revision: number, pending: Schema<"PendingChange">[]}} props */
+function EditForm({ name, spec, revision, pending }) {
   // The comparison is with the spec that the user started from, so that a change by somebody else is not undone.
   const [before] = useState(spec);
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
-  const request = updateRequest(name, before, draft);
+  const edited = updateRequest(name, before, draft);
+  const request = edited ?? retryRequest(before, pending);
   const change = useChange({
     kind: "vm.edit",
     method: "VmService/ApplyVm",
@@ -29,7 +43,9 @@ function EditForm({ name, spec, revision }) {
     base: { spec, revision },
     context: { before },
     dryRun: Boolean(request),
-    summary: !request && "Nothing has changed yet. Only the settings that you change are saved.",
+    summary: request
+      ? !edited && "Saving tries the failed change again."
+      : "Nothing has changed yet. Only the settings that you change are saved.",
     success: (reply) => (reply.reboot_required ? `Saved. Restart ${name} to apply the changes` : `Saved ${name}`),
     onDone: () => navigate(href("vms", name)),
   });
@@ -54,6 +70,7 @@ export default function EditVm({ params: { name } }) {
   ];
   /** @param {ReplyOf<"VmService/GetVmStatus">} reply */
   const form = ({ vm }) =>
-    vm && html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} />`;
+    vm &&
+    html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} pending=${vm.status.pending_changes} />`;
   return html`<${Page} title="Edit ${name}" crumbs=${crumbs}><${Loaded} result=${result}>${form}<//><//>`;
 }

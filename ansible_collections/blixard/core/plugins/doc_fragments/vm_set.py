@@ -228,6 +228,9 @@ options:
             has created the domain. V(agent) means that qemu-guest-agent is connected.
           - V(detached) means that the guest has released all volumes removed from O(vms[].disks). Added
             in version 0.9.0.
+          - V(updated) means that the node has applied each change that does not have to wait. V(disks_moved)
+            means that all disks are in their requested pools. V(applied) means that no change is pending,
+            not even for a restart or an unreachable node. Added in version 0.14.0.
         type: list
         elements: str
         choices:
@@ -240,6 +243,9 @@ options:
           - paused
           - agent
           - detached
+          - updated
+          - disks_moved
+          - applied
       wait_for_console: &id014
         description:
           - Literal text to wait for on the serial console since the VM's last start.

@@ -34,6 +34,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "crash_restarts": 0,
             "streaming": False,
             "pool": "",
+            "pending_changes": [],
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",

@@ -43,11 +43,13 @@ STATE_CONDITIONS = {
 }
 """State -> the condition under which it has been reached."""
 
+_CHANGE_CONDITIONS = ("updated", "disks_moved", "applied")
+
 EXCLUDED_CONDITIONS = {
     "started": ("stopped", "absent", "paused"),
     "stopped": ("running", "absent", "address", "paused", "agent"),
     "present": ("absent",),
-    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent", "detached"),
+    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent", "detached", *_CHANGE_CONDITIONS),
     "paused": ("running", "stopped", "absent", "address", "agent"),
     "restarted": ("stopped", "absent", "paused"),
 }
@@ -90,7 +92,13 @@ def ensure(client, params, check_mode):
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
     console_line = ""
-    if params["wait"] and not check_mode and not _meets_conditions(reply["vm"], conditions):
+    if params["wait"] and not check_mode and reply["before"]:
+        try:
+            _wait_updated(client, params, request["update_mask"], result)
+        except ApiError as error:
+            error.partial = result
+            raise
+    if params["wait"] and not check_mode and not _meets_conditions(result["vm"], conditions):
         try:
             waited = _wait(client, params, conditions)
         except ApiError as error:
@@ -98,12 +106,14 @@ def ensure(client, params, check_mode):
             raise
         console_line = brief_line(waited["console_line"])
         result["vm"] = waited["vm"]
-        result["waited"] = waited["waited_ms"] / 1000.0
+        result["waited"] += waited["waited_ms"] / 1000.0
         result["console_line"] = console_line
         if waited["vm"]:
             result["node"] = waited["vm"]["node"]
     if params["wait"] and not check_mode and "update disks" in reply["actions"]:
         _wait_detached(client, params, result)
+    for change in _pending_changes(result["vm"], ("failed", "waiting", "moving")):
+        result.setdefault("warnings", []).append("{0}: {1}".format(params["name"], change["message"]))
     result["msg"] = _message(params, reply, result, check_mode, time.monotonic() - began)
     if state != "absent":
         migrate_home(client, params, check_mode, result)
@@ -116,6 +126,42 @@ def _planned_result(request, reply):
     """Return the check mode result for a new VM. Daemons before 0.9.0 return no planned VM."""
     vm = reply.get("planned") or planned_vm(request, SPEC_FIELDS.values())
     return {"vm": vm, "node": vm["node"]}
+
+
+def _pending_changes(vm, states, fields=None):
+    """Return a VM's changes in some states, optionally only those of `fields`. Daemons before 0.14.0 list none."""
+    return [
+        change
+        for change in (vm["status"].get("pending_changes", ()) if vm else ())
+        if change["state"] in states and (fields is None or set(fields) & set(change["fields"]))
+    ]
+
+
+def _wait_updated(client, params, fields, result):
+    """Wait until the node has applied the task's fields.
+
+    :raises ApiError: with the node's reason, also if an earlier task has requested the change.
+    """
+    if _pending_changes(result["vm"], ("applying",), fields):
+        try:
+            waited = _wait(client, dict(params, wait_for_console=None), ["updated"])
+        except ApiError as error:
+            # A guest that is slow to release a volume causes only the warning of `_wait_detached`.
+            only_disks = error.code == "deadline_exceeded" and result["actions"] == ["update disks"]
+            if only_disks and _holds_removed_volume(client, result["vm"]):
+                return
+            raise
+        result["vm"] = waited["vm"]
+        result["waited"] += waited["waited_ms"] / 1000.0
+    failed = _pending_changes(result["vm"], ("failed",), fields)
+    if failed:
+        message = "VM {0}: {1}".format(params["name"], failed[0]["message"])
+        raise ApiError("failed_precondition", message, reason="change_failed")
+
+
+def _holds_removed_volume(client, vm):
+    held = client.call("VolumeService/ListVolumes", {"vm": vm["spec"]["name"]})["volumes"]
+    return len(held) > len(vm["spec"]["disks"])
 
 
 def _wait_detached(client, params, result):
@@ -333,7 +379,7 @@ def _meets_conditions(vm, conditions):
         "stopped": state == "stopped",
         "paused": state == "paused",
         "defined": state in ("running", "paused", "stopped"),
-        "address": bool(vm["status"]["addresses"]),
+        "address": bool(vm["status"]["addresses"]) and not vm["status"].get("pending_changes"),
         "agent": bool(vm["status"].get("agent_connected")),
     }
     return all(holds.get(condition, False) for condition in conditions)
@@ -353,7 +399,8 @@ def _wait(client, params, conditions):
     except ApiError as error:
         if error.code == "not_found" and conditions == ["absent"]:
             return {"vm": None, "console_line": "", "waited_ms": 0}
-        if error.code == "deadline_exceeded":
+        # The daemon's own message names the changes that are still pending.
+        if error.code == "deadline_exceeded" and set(conditions).isdisjoint(_CHANGE_CONDITIONS):
             raise _timeout_error(client, params, conditions, error) from error
         raise
 
@@ -408,6 +455,8 @@ def _message(params, reply, result, check_mode, elapsed):
             return "console printed {0} after {1:.1f} s".format(
                 result["console_line"], result["waited"]
             )
+        if result["reboot_required"]:
+            return "{0} is unchanged; some changes take effect at the next start".format(name)
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _summarize_actions(params["state"], reply)

@@ -54,6 +54,9 @@ def ensure(client, params, check_mode):
         except ApiError as error:
             error.partial = result
             raise
+        volume = result["volume"] or {}
+        if volume.get("pool") != volume.get("current_pool"):
+            result.setdefault("warnings", []).append("the move has not finished: " + volume["message"])
     return result
 
 
@@ -74,6 +77,8 @@ def _assumed_result(client, request, error):
 def _wait_until_applied(client, params):
     """Wait until the node has applied the change. Return the volume, or None if it was deleted."""
     request = {"name": params["name"], "wait_seconds": params["wait_timeout"]}
+    if params.get("wait_for_move"):
+        request["wait_for_move"] = True
     try:
         volume = client.call(
             "VolumeService/GetVolume",
@@ -86,6 +91,8 @@ def _wait_until_applied(client, params):
         raise
     if volume["state"] == "failed":
         raise ApiError("failed_precondition", volume["message"])
+    if volume.get("move_error") and (params["pool"] or params.get("wait_for_move")):
+        raise ApiError("failed_precondition", volume["message"], reason="change_failed")
     return volume
 
 

@@ -215,7 +215,10 @@ options:
       the node.
     type: int
   wait:
-    description: Wait until the VM has reached O(state) and meets all conditions in O(wait_for).
+    description:
+      - Wait until the VM has reached O(state) and meets all conditions in O(wait_for).
+      - The task also waits until the node has applied its changes, and fails if the node cannot.
+        The next run then tries again. A change that has to wait causes a warning.
     type: bool
     default: true
   wait_timeout:
@@ -229,9 +232,12 @@ options:
         the domain. V(agent) means that qemu-guest-agent is connected.
       - V(detached) means that the guest has released all volumes removed from O(disks). Added in
         version 0.9.0.
+      - V(updated) means that the node has applied each change that does not have to wait.
+        V(disks_moved) means that all disks are in their requested pools. V(applied) means that no
+        change is pending, not even for a restart or an unreachable node. Added in version 0.14.0.
     type: list
     elements: str
-    choices: [running, stopped, defined, absent, address, console, paused, agent, detached]
+    choices: [running, stopped, defined, absent, address, console, paused, agent, detached, updated, disks_moved, applied]
   wait_for_console:
     description:
       - Literal text to wait for on the serial console since the VM's last start.

@@ -52,6 +52,11 @@ options:
     description: Wait until the node has created, grown or removed the volume.
     type: bool
     default: true
+  wait_for_move:
+    description: With O(wait), also wait until the volume is in its requested pool.
+    type: bool
+    default: false
+    version_added: "0.14.0"
   wait_timeout:
     description: Seconds to wait before the task fails.
     type: float
