@@ -115,7 +115,7 @@ async def test_a_node_without_the_right_key_changes_nothing(
         assert problem in (await describe(node)).problem
         assert problem in node.runtime.node_ctx.backups.key_errors[backup.store]
     assert stored_data(node) == before
-    listed = await node.call("ClusterService/ListProblems", r.ListProblemsRequest())
+    listed = await node.call("ProblemService/ListProblems", r.ListProblemsRequest())
     assert "is missing or wrong on n1" in str(listed.problems)
     use_key(node, key)
     assert await verify_backups(node) == {backup.id: ""}

@@ -262,7 +262,12 @@ async def wait_(
     name: Name,
     goals: Annotated[
         list[WaitCondition] | None,
-        typer.Option("--for", help="Condition to wait for. Repeatable. Default: running."),
+        typer.Option(
+            "--for",
+            metavar="CONDITION",
+            help=f"Condition to wait for: {', '.join(WaitCondition)}. Repeatable. "
+            "Default: running.",
+        ),
     ] = None,
     console_text: Annotated[
         str, typer.Option(metavar="TEXT", help="Wait until this text appears in the serial log.")

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.cluster import ClusterState
@@ -101,6 +102,8 @@ def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> 
     vm = permits.require_vm(state, body.uuid)
     if vm.config_revision != body.config_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
+    if change := vm.live_change:  # The change no longer waits for the guest.
+        vm = replace(vm, live_change=LiveChange(change.revision, change.fields))
     return vm_table.put(state, replace(vm, detaching=UNSET)), vm.uuid
 
 

@@ -59,7 +59,7 @@ async def test_io_limits_are_sent_shown_and_removed(run: Run, cluster: ApiNode) 
     shown = (await run("vm", "show", "web1")).out
     assert "disks 1.5 GiB/s, disks 500 IOPS, each interface 1000 Mbit/s" in shown
     await run("vm", "update", "web1", "--network-rate-limit", "0")
-    assert cluster.calls[-1].request.update_mask == ("network_limit_mbit_per_second",)
+    assert cluster.request("UpdateVm").update_mask == ("network_limit_mbit_per_second",)
 
 
 async def test_no_wait_does_not_wait(run: Run, cluster: ApiNode) -> None:
@@ -112,7 +112,7 @@ async def test_update_sends_only_the_given_options(run: Run, cluster: ApiNode) -
     await run(*CREATE, "--label", "a=b")
     result = await run("vm", "update", "web1", "--memory", "1G", "--description", "")
     assert result.out == "web1 is changed; restart it to apply the change\n"
-    assert set(cluster.calls[-1].request.update_mask) == {"memory_mib", "description"}
+    assert set(cluster.request("UpdateVm").update_mask) == {"memory_mib", "description"}
     await run("vm", "restart", "web1")
     assert (await run("vm", "update", "web1", "--no-labels")).out == "web1 is changed\n"
     assert cluster.vms["web1"].spec.labels == {}

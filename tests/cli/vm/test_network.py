@@ -39,13 +39,13 @@ async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: ApiNode) ->
         NicSpec(),
     )
     assert (await run("vm", "update", "web1", "--nic", "mac=52:54:00:12:34:56")).code == 0
-    update = cluster.calls[-1].request
+    update = cluster.request("UpdateVm")
     assert (update.spec.nics, update.update_mask) == (
         (NicSpec(mac="52:54:00:12:34:56"),),
         ("nics",),
     )
     assert (await run("vm", "update", "web1", "--no-nics")).code == 0
-    update = cluster.calls[-1].request
+    update = cluster.request("UpdateVm")
     assert (update.spec.nics, update.update_mask) == ((), ("nics",))
 
 

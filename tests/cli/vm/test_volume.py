@@ -105,10 +105,10 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: ApiNode) -
     await run(*CREATE)
     await run(*VM)
     await run("vm", "update", "web1", "--volume", "data")
-    request = cluster.calls[-1].request
+    request = cluster.request("UpdateVm")
     assert (request.spec.disks, request.update_mask) == ((DiskSpec(volume="data"),), ("disks",))
     await run("vm", "update", "web1", "--no-volumes", "--cdrom", "")
-    request = cluster.calls[-1].request
+    request = cluster.request("UpdateVm")
     assert (request.spec.disks, request.update_mask) == ((), ("disks", "cdrom"))
 
 
