@@ -102,6 +102,7 @@ class Client:
     call = _blocking(AsyncClient.call)
     stream = _blocking_stream(AsyncClient.stream)
 
+    build_user_data = _blocking(AsyncClient.build_user_data)
     create_vm = _blocking(AsyncClient.create_vm)
     update_vm = _blocking(AsyncClient.update_vm)
     apply_vm = _blocking(AsyncClient.apply_vm)

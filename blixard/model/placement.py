@@ -107,8 +107,8 @@ class NodeLoad(Value, frozen=True):
     """A node's allocated resources and its limits (`most_memory_mib`, `most_vcpus`).
 
     The allocation counts running guests, incoming VMs, and VMs that are due to migrate back to the
-    node after a drain. `disk_mib` and `free_disk_mib` are the node's last reported values; 0 if it
-    has not reported.
+    node after a drain, whose part is `reserved_memory_mib`. `disk_mib` and `free_disk_mib` are the
+    node's last reported values; 0 if it has not reported.
     """
 
     memory_mib: int = 0
@@ -117,6 +117,7 @@ class NodeLoad(Value, frozen=True):
     most_vcpus: int = 0
     disk_mib: int = 0
     free_disk_mib: int = 0
+    reserved_memory_mib: int = 0
 
 
 class Verdict(StrEnum):

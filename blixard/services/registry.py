@@ -39,6 +39,7 @@ from blixard.services.usage.service import UsageService
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.vm import rpcs as vm
 from blixard.services.vm.service import VmService
+from blixard.services.vm.user_data import UserDataService
 from blixard.services.watch import rpcs as watch
 from blixard.services.watch.service import WatchService
 from blixard.state.cluster import ClusterState
@@ -96,6 +97,7 @@ def build_handlers(
         ProblemService: problem_service,
         WatchService: WatchService(),
         UsageService: UsageService(),
+        UserDataService: UserDataService(),
     }
     handlers = {}
     for method in METHODS:

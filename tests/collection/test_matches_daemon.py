@@ -153,11 +153,11 @@ WITHOUT_A_MODULE = {
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
-        "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations"
+        "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
-        "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs "
+        "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData "
         "ListEnrolments RevokeEnrolment CreateSignInLink"
     ),
 }

@@ -66,7 +66,7 @@ _OTHER_FLAGS = {
     Group.CPU_AND_MEMORY: "--platform",
     Group.STORAGE: "--volume --no-volumes --snapshot",
     Group.NETWORK: "--nic --no-nics --network",
-    Group.FIRST_BOOT: "--ssh-key --password --packages",
+    Group.FIRST_BOOT: "--user --ssh-key --password --packages",
     Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
     Group.REPLICATION: "--copies --copy-every",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import zip_longest
 
 from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.views import ha as ha_views
@@ -64,7 +65,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
         (
             ("name", spec.name),
             ("tenant", vm.tenant),
-            ("description", spec.description),
+            *zip_longest(["description"], spec.description.split("\n"), fillvalue=""),
             ("state", status.state.value if exists else ""),
             ("message", status.message),
             ("disk damage", status.disk_damage),

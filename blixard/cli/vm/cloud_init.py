@@ -58,6 +58,10 @@ SshKeys = Annotated[
         help="SSH public key, or a file of keys, for the image's default user. Repeatable.",
     ),
 ]
+User = Annotated[
+    str,
+    typer.Option("--user", metavar="NAME", help="Name for the image's default user."),
+]
 Password = Annotated[
     str | None,
     typer.Option(
@@ -83,6 +87,7 @@ def build_user_data(
     keys: Sequence[str] | None,
     password: str | None,
     packages: Sequence[str] | None,
+    user: str = "",
 ) -> str | None:
     """Merge the options into the --user-data text `base`.
 
@@ -92,12 +97,16 @@ def build_user_data(
         names = first_boot.package_names(packages or ())
     except first_boot.FirstBootError as error:
         raise typer.BadParameter(str(error), param_hint="--packages") from None
-    if not keys and password is None and not names:
+    try:
+        user = first_boot.user_name(user.strip())
+    except first_boot.FirstBootError as error:
+        raise typer.BadParameter(str(error), param_hint="--user") from None
+    if not keys and password is None and not names and not user:
         return base
     lines = [line for text in keys or () for line in text.split("\n")]
     try:
         hashed = "" if password is None else passwords.hashed(password, vm)
-        return first_boot.user_data(base or "", lines, hashed, names)
+        return first_boot.user_data(base or "", lines, hashed, names, user)
     except passwords.PasswordError as error:
         raise typer.BadParameter(str(error), param_hint="--password") from None
     except first_boot.FirstBootError as error:

@@ -14,6 +14,13 @@ from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 class VmCalls(Calls):
     """AsyncClient's methods for the VM life cycle."""
 
+    async def build_user_data(
+        self, name: str, *, user: str = "", password: str = "", ssh_keys: str = ""
+    ) -> str:
+        """Return user-data that sets up a VM's default user. `ssh_keys` has one key per line."""
+        request = r.BuildUserDataRequest(name=name, user=user, password=password, ssh_keys=ssh_keys)
+        return (await self._unary(request, r.BuildUserDataReply)).user_data
+
     async def create_vm(
         self,
         spec: VmSpec,

@@ -30,6 +30,15 @@ _HARMLESS_PROBE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EINVAL})
 _ERRNO_BY_TEXT = {os.strerror(number): number for number in errno.errorcode}
 
 
+def path_problem(path: Path, *, plain_directory: bool) -> str:
+    """Return why a path cannot be a pool, or ''. Writes nothing."""
+    if not path.is_dir():
+        return f"{path} is not a directory: mount the file system there"
+    if not (plain_directory or os.path.ismount(path)):
+        return f"nothing is mounted on {path}: mount the file system, or set plain_directory"
+    return ""
+
+
 def attach(
     spec: PoolSpec, root: Path, node: str, token: str, *, may_create: bool, images: str
 ) -> None:
@@ -41,12 +50,8 @@ def attach(
     :raises BlixardError: with the reason and the remedy, if the directory is unsuitable.
     """
     path = Path(spec.path)
-    if not path.is_dir():
-        raise _unusable(f"{path} is not a directory: mount the file system there")
-    if not (spec.plain_directory or os.path.ismount(path)):
-        raise _unusable(
-            f"nothing is mounted on {path}: mount the file system, or set plain_directory"
-        )
+    if problem := path_problem(path, plain_directory=spec.plain_directory):
+        raise _unusable(problem)
     if not (may_create or root.is_dir()):
         raise _unusable(
             f"{path} lacks the directory {root.name}: mount the same export as elsewhere"

@@ -44,3 +44,12 @@ class ListPoolsRequest(Value, frozen=True):
 
 class ListPoolsReply(Value, frozen=True):
     pools: tuple[Pool, ...] = ()
+
+
+class CheckPoolPathRequest(Value, frozen=True):
+    path: str = ""
+    plain_directory: bool = False
+
+
+class CheckPoolPathReply(Value, frozen=True):
+    problem: str = ""

@@ -180,6 +180,19 @@ class WaitVmReply(Value, frozen=True):
     waited_ms: int = 0
 
 
+class BuildUserDataRequest(Value, frozen=True):
+    """`name` is the VM's name. The other fields configure the image's default user."""
+
+    name: str = ""
+    user: str = ""
+    password: str = ""
+    ssh_keys: str = ""
+
+
+class BuildUserDataReply(Value, frozen=True):
+    user_data: str = ""
+
+
 class ListAllowedActionsRequest(Value, frozen=True):
     name: str = ""
 

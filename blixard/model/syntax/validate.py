@@ -169,6 +169,12 @@ def _check_text(field: str, value: str, bytes_max: int, *, multiline: bool) -> N
         raise invalid(field, f"must be one line, without control characters like {control[0]!a}")
 
 
+def _check_lines(field: str, value: str, bytes_max: int) -> None:
+    _check_text(field, value, bytes_max, multiline=True)
+    if control := _CONTROL.search(value.replace("\n", "")):
+        raise invalid(field, f"must not contain control characters like {control[0]!a}")
+
+
 def _check_integer(row: Field, value: int, field: str) -> None:
     unit = f" {row.unit}" if row.unit else ""
     if value < row.minimum:

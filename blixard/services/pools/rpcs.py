@@ -6,7 +6,7 @@ from blixard.model import requests as r
 from blixard.model.replicated.commands import POOLS_LEVEL
 from blixard.model.syntax.rule import NO_RULE
 from blixard.services.base.rpc import Rpc
-from blixard.services.pools import service
+from blixard.services.pools import path_check, service
 from blixard.services.validation import pools
 from blixard.services.validation.fields import NAME
 from blixard.services.validation.networks import OWNER_OR_ALL
@@ -22,4 +22,5 @@ RPCS = (
     Rpc(r.DeletePoolRequest, service.delete_pool, NAME | OWNER_OR_ALL, level=POOLS_LEVEL),
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
+    Rpc(r.CheckPoolPathRequest, path_check.check_pool_path, {"path": pools.SPEC["path"]}),
 )

@@ -16,6 +16,7 @@ from blixard.model.pool import ANY_TENANT, Pool, PoolNode, PoolRecord, PoolRepor
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.yaml_text import dump
+from blixard.services.pools.path_check import with_checked_paths
 from blixard.services.validation.pools import FIELDS
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -77,17 +78,19 @@ async def list_pools(ctx: CallContext, request: r.ListPoolsRequest) -> r.ListPoo
 async def _change(
     ctx: CallContext, name: str, decide: Callable[[ClusterState], Decision], *, dry_run: bool
 ) -> r.PoolReply:
+    old = ctx.node_ctx.state.pools.get(name)
     if dry_run:
         decision = decide(ctx.node_ctx.state)
         state, memo = ctx.dry_run(decision.body), decision.memo
     else:
-        old = ctx.node_ctx.state.pools.get(name)
         if (outcome := await ctx.commit(decide)) is not None:
             await _wait_until_examined(ctx, name, old)
         state, memo = ctx.node_ctx.state, b"" if outcome is None else outcome.memo
     record = state.pools.get(name)
     before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
     view = None if record is None else _view(ctx, state, record)
+    if dry_run and view is not None:
+        view = await with_checked_paths(ctx, view, old.spec if old else None)
     return r.PoolReply(pool=view, changed=bool(memo), before=before, after=after)
 
 

@@ -22,6 +22,9 @@ from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
+MULTILINE_DESCRIPTION_LEVEL = 19
+"""An older node would refuse to restore or import a VM whose description has several lines."""
+
 _FIELD_LEVELS = {
     "platform": c.PLATFORM_LEVEL,
     "checksum": c.SOURCE_LEVEL,
@@ -66,6 +69,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     if not isinstance(spec, VmSpec):
         return
     yield from required_levels(spec)
+    if "\n" in spec.description:
+        yield "spec.description", MULTILINE_DESCRIPTION_LEVEL
     for number, nic in enumerate(spec.nics):
         if nic.address:
             yield f"spec.nics[{number}].address", c.ADDRESSES_LEVEL

@@ -30,6 +30,7 @@ from blixard.services.validation.fields import (
 from blixard.services.vm.service import VmService
 from blixard.services.vm.snapshots import SnapshotService
 from blixard.services.vm.start_without_quorum import start_vm_alone
+from blixard.services.vm.user_data import UserDataService
 from blixard.services.vm.volumes import VolumeService
 from blixard.services.vm.warnings import with_guest_warnings, with_guest_warnings_on_last_item
 
@@ -83,6 +84,11 @@ def _check_apply_volume(request: r.ApplyVolumeRequest) -> None:
 _snapshots, _volumes = SnapshotService(), VolumeService()
 
 RPCS = (
+    Rpc(
+        r.BuildUserDataRequest,
+        bound(UserDataService, lambda s: s.build_user_data),
+        {**NAME, "ssh_keys": SPEC["user_data"]},
+    ),
     Rpc(
         r.CreateVmRequest,
         bound(VmService, lambda s: with_guest_warnings(s.create_vm)),

@@ -50,6 +50,7 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
         most_vcpus=limits.vcpus,
         disk_mib=0 if disk_space is None else disk_space.disk_mib,
         free_disk_mib=0 if disk_space is None else disk_space.free_mib,
+        reserved_memory_mib=load.reserved_mib,
     )
 
 

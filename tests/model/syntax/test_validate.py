@@ -180,9 +180,10 @@ def test_texts_have_limits_in_bytes_and_are_not_quoted(name: str) -> None:
     )
 
 
-def test_only_cloud_init_texts_may_have_several_lines() -> None:
+def test_a_description_may_have_line_feeds_but_no_other_control_characters() -> None:
+    v.vm_spec(*spec(description="a\nb"))
     v.vm_spec(*spec(user_data="#cloud-config\nusers: []\n", network_config="a:\n\tb\n"))
-    for bad in ("a\nb", "a\x1b[31m", "a\x9b31m", "a\x7f"):
+    for bad in ("a\rb", "a\x1b[31m", "a\x9b31m", "a\x7f"):
         expect_invalid(lambda bad=bad: v.vm_spec(*spec(description=bad)))
 
 

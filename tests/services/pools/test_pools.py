@@ -58,6 +58,23 @@ async def wait_in_pool(node: InProcessNode, pool: str, name: str = "web1") -> No
     await node.wait(name, WaitCondition.DEFINED)
 
 
+async def test_a_dry_run_checks_the_path_and_writes_nothing(node: InProcessNode) -> None:
+    path = node.root / "fast"
+
+    async def problem(*, plain: bool) -> str:
+        spec = PoolSpec(name="fast", path=str(path), plain_directory=plain)
+        reply = await node.call(SET, r.SetPoolRequest(spec=spec, dry_run=True))
+        return str(reply.pool.nodes[0].problem)
+
+    assert "is not a directory" in await problem(plain=True)
+    path.mkdir()
+    assert "nothing is mounted" in await problem(plain=False)
+    assert await problem(plain=True) == ""
+    await put(node, plain_directory=False)
+    assert await problem(plain=True) == ""
+    assert not list(path.iterdir())
+
+
 async def test_a_pool_is_planned_created_and_deleted(node: InProcessNode) -> None:
     spec = PoolSpec(name="fast", path=str(node.root / "fast"), plain_directory=True)
     assert (await node.call(SET, r.SetPoolRequest(spec=spec, dry_run=True))).changed

@@ -75,8 +75,23 @@ def package_names(texts: Iterable[str]) -> list[str]:
     return names
 
 
-def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Sequence[str]) -> str:
-    """Return user-data that sets the default user's keys and password, and installs packages.
+def user_name(name: str) -> str:
+    """Return `name` if it is empty, or a valid account name on common distributions.
+
+    :raises FirstBootError: otherwise.
+    """
+    if name and not re.fullmatch(r"[a-z_][a-z0-9_.-]{0,31}", name):
+        raise FirstBootError(
+            f"{name[:60]!r} is not a valid user name: use at most 32 lower-case letters, digits, "
+            "dots, hyphens and underscores, and begin with a letter"
+        )
+    return name
+
+
+def user_data(
+    own: str, keys: Sequence[str], password_hash: str, packages: Sequence[str], user: str = ""
+) -> str:
+    """Return user-data that sets the default user's name, keys and password, and adds packages.
 
     `own` is the user-data that the user wrote. If `own` is not empty, the result has two MIME
     parts, which cloud-init merges: the unchanged `own` text, and then the generated settings.
@@ -84,6 +99,10 @@ def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Seque
     :raises FirstBootError: if `own` is not in a cloud-init format.
     """
     lines = [HEADER, *_yaml_list("ssh_authorized_keys", keys)]
+    if user:
+        lines.append(f"user: {{name: {_yaml_string(user)}}}")
+    if user == "root":
+        lines.append("disable_root: false")  # Otherwise cloud-init blocks root's SSH keys.
     if password_hash:
         lines += [f"password: {_yaml_string(password_hash)}", "chpasswd: {expire: false}"]
     config = "\n".join([*lines, *_yaml_list("packages", packages)]) + "\n"

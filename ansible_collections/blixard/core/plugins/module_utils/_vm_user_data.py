@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Builds cloud-init user-data from the options ssh_keys, password, packages and user_data."""
+"""Builds cloud-init user-data from the options user, ssh_keys, password, packages and user_data."""
 
 from __future__ import annotations
 
@@ -23,11 +23,13 @@ def with_user_data(params: dict) -> dict:
     keys = [key for at, text in enumerate(params["ssh_keys"] or ()) for key in parse_keys(text, f"ssh_keys[{at}]")]
     with _convert_errors("packages"):
         packages = _first_boot.package_names(params["packages"] or ())
-    if not keys and not params["password"] and not packages:
+    with _convert_errors("user"):
+        user = _first_boot.user_name(params["user"] or "")
+    if not user and not keys and not params["password"] and not packages:
         return params
     hashed = password_hash(params["password"], params) if params["password"] else ""
     with _convert_errors("user_data"):
-        return dict(params, user_data=_first_boot.user_data(params["user_data"] or "", keys, hashed, packages))
+        return dict(params, user_data=_first_boot.user_data(params["user_data"] or "", keys, hashed, packages, user))
 
 
 def parse_keys(text: str, field: str) -> list[str]:

@@ -162,6 +162,7 @@ node:
         most_memory_mib: 15360
         vcpus: 6
         most_vcpus: 128
+        reserved_memory_mib: 0
         disk_mib: 476000
         free_disk_mib: 300120
 operation:

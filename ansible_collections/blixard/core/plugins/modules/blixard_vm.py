@@ -100,6 +100,13 @@ options:
       The complete set of labels. Labels that are not listed are removed. Numbers are converted to
       strings.
     type: dict
+  user:
+    description:
+      - Name for the image's default user, which gets O(ssh_keys) and O(password). If omitted, the
+        image chooses the name, such as C(debian).
+      - The name is part of the user data. See O(ssh_keys).
+    type: str
+    version_added: "0.14.0"
   ssh_keys:
     description:
       - Public SSH keys to authorize for the image's default user. Each item is the text of one or
