@@ -3,6 +3,7 @@ import { Observable, useObservable } from "../lib/observable.js";
 import { repeatWhileVisible } from "../lib/timing.js";
 import { call, callToEnd, stream } from "./client.js";
 import { asApiError } from "./errors.js";
+import { token } from "./token.js";
 
 /** @import { ApiError } from "./errors.js" */
 
@@ -77,7 +78,8 @@ function useLoaded(key, fetchData, { every, refresh, keep } = {}) {
       wanted = true;
       if (running) return;
       running = true;
-      while (wanted && !signal.aborted) {
+      // A screen with unsaved input outlasts its session. It keeps its data, and reloads after the next sign-in.
+      while (wanted && !signal.aborted && token.value) {
         wanted = false;
         try {
           const data = await fetchData(signal);
@@ -85,7 +87,7 @@ function useLoaded(key, fetchData, { every, refresh, keep } = {}) {
         } catch (thrown) {
           const error = asApiError(thrown);
           const kept = (/** @type {typeof result} */ old) =>
-            old.key === key && error.transient ? old.data : undefined;
+            old.key === key && (error.transient || error.code === "unauthenticated") ? old.data : undefined;
           if (!signal.aborted) setResult((old) => ({ key, data: kept(old), error }));
         }
       }

@@ -1,12 +1,12 @@
 import { render } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { closeDialogs, DialogHost } from "../components/dialog.js";
+import { closeDialogs, DialogHost, Modal } from "../components/dialog.js";
 import { ToastHost } from "../components/toast.js";
 import { html } from "../lib/html.js";
 import { useObservable } from "../lib/observable.js";
 import { SignInPage, StartingPage } from "../screens/sign-in/sign-in-page.js";
 import { useChanges } from "../store/cluster.js";
-import { session } from "../store/session.js";
+import { session, userKey } from "../store/session.js";
 import { address, useAddress } from "./router.js";
 import { findRoute } from "./routes.js";
 import { loadScreen, Screen } from "./screen.js";
@@ -46,8 +46,14 @@ function SignedIn() {
 
 function App() {
   const { status, identity, notice } = useObservable(session);
-  if (status === "signed-in") return html`<${SignedIn} identity=${identity} />`;
-  return html`<${status === "starting" ? StartingPage : SignInPage} notice=${notice} />`;
+  const isSignedIn = status === "signed-in";
+  const signIn = html`<${status === "starting" ? StartingPage : SignInPage} notice=${notice} draftOwner=${identity?.name} />`;
+  if (!identity) return signIn;
+  // A hidden screen may have a modal dialog, and only another modal dialog can then receive input.
+  return html`
+    <div key=${userKey(identity)} class="session" hidden=${!isSignedIn}><${SignedIn} identity=${identity} /></div>
+    ${!isSignedIn && html`<${Modal} class="full-window" aria-label="Sign in" onClose=${() => {}}>${signIn}<//>`}
+  `;
 }
 
 let shownPath = address.value.path;

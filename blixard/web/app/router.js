@@ -1,17 +1,37 @@
 // Addresses are in the URL's fragment, so the node serves one page for all of them.
+import { confirmLeave } from "../lib/leave-guard.js";
 import { Observable, useObservable } from "../lib/observable.js";
 
 /** @typedef {{path: string, query: Record<string, string>}} Address */
 /** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
 
 /** @returns {Address} */
-function readAddress() {
+export function readAddress() {
   const [path = "", ...search] = location.hash.slice(1).split("?");
   return { path: path || "/", query: Object.fromEntries(new URLSearchParams(search.join("?"))) };
 }
 
 export const address = new Observable(readAddress());
-addEventListener("hashchange", () => address.set(readAddress()));
+
+/** The path of a sign-in link. It has no screen: sign-in.js replaces the address at once. */
+export const SIGN_IN_PATH = "/sign-in";
+
+// A page cannot prevent Back or Forward. Each history entry stores its position, so that the step can be undone.
+let position = history.state?.position ?? 0;
+history.replaceState({ position }, "");
+
+addEventListener("hashchange", () => {
+  const next = readAddress();
+  const nextPosition = history.state?.position ?? position + 1;
+  history.replaceState({ position: nextPosition }, "");
+  const isSignIn = next.path === SIGN_IN_PATH;
+  if (!isSignIn && next.path !== address.value.path && !confirmLeave()) {
+    history.go(position - nextPosition);
+    return;
+  }
+  position = nextPosition;
+  if (!isSignIn) address.set(next);
+});
 
 export function useAddress() {
   return useObservable(address);
@@ -39,8 +59,8 @@ export function href(...parts) {
  * @param {{replace?: boolean}} [options] `replace` adds no entry to the browser's history
  */
 export function navigate(target, { replace = false } = {}) {
-  if (replace) history.replaceState(null, "", target);
-  else history.pushState(null, "", target);
+  if (replace) history.replaceState({ position }, "", target);
+  else history.pushState({ position: ++position }, "", target);
   address.set(readAddress());
 }
 

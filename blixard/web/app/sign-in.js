@@ -1,15 +1,18 @@
 // Starts and ends the session, and shares it between the tabs of one browser.
+
 import { call, requestJson } from "../api/client.js";
 import { asApiError } from "../api/errors.js";
+import { reloadAll } from "../api/hooks.js";
 import { observeServerTime, serverNow } from "../api/request-id.js";
 import { rejectedToken, token } from "../api/token.js";
 import { closeDialogs } from "../components/dialog.js";
 import { errorText } from "../components/feedback.js";
 import { clearToasts, toast } from "../components/toast.js";
+import { confirmLeave, hasUnsavedWork } from "../lib/leave-guard.js";
 import { sleep } from "../lib/timing.js";
-import { session } from "../store/session.js";
+import { session, userKey } from "../store/session.js";
 import { watchCluster } from "../store/watch.js";
-import { address, href, navigate } from "./router.js";
+import { href, navigate, readAddress, SIGN_IN_PATH, setQuery } from "./router.js";
 
 /** @import { Session } from "../store/session.js" */
 
@@ -22,13 +25,17 @@ const SIGNED_OUT = /** @type {const} */ ({ tone: "ok", title: "You are signed ou
 const tabs = new BroadcastChannel("blixard.session");
 let lifetime = new AbortController();
 
+/** Returns the user whose screen must outlast the session, because the screen has unsaved input. */
+const ownerOfUnsavedWork = () => (hasUnsavedWork() ? session.value.identity : undefined);
+
 /** @param {Session["notice"]} [notice] */
 function end(notice) {
+  const identity = notice === SIGNED_OUT ? undefined : ownerOfUnsavedWork();
   lifetime.abort();
   token.set("");
-  closeDialogs();
+  if (!identity) closeDialogs();
   clearToasts();
-  session.set({ status: "signed-out", notice });
+  session.set({ status: "signed-out", identity, notice });
 }
 
 /** @param {string} bearer */
@@ -46,13 +53,17 @@ async function resume(bearer) {
   lifetime.abort();
   lifetime = new AbortController();
   const { signal } = lifetime;
-  session.set({ status: "starting" });
+  const previous = ownerOfUnsavedWork();
+  session.set({ status: "starting", identity: previous });
   token.set(bearer);
   watchCluster(signal);
   while (!signal.aborted) {
     try {
       const identity = await whoAmI(bearer);
-      if (!signal.aborted) session.set({ status: "signed-in", identity });
+      if (signal.aborted) return;
+      if (previous && userKey(previous) === userKey(identity)) reloadAll();
+      else closeDialogs();
+      session.set({ status: "signed-in", identity });
       return;
     } catch (thrown) {
       const error = asApiError(thrown);
@@ -60,6 +71,7 @@ async function resume(bearer) {
       if (!error.transient) return end({ tone: "danger", title: "Sign-in failed", message: errorText(error) });
       session.set({
         status: "starting",
+        identity: previous,
         notice: { tone: "warn", title: "Waiting for the node", message: errorText(error) },
       });
       await sleep(RESUME_RETRY_MS, signal).catch(() => {});
@@ -99,6 +111,7 @@ export async function signInWithOidc() {
 }
 
 export async function signOut() {
+  if (!confirmLeave()) return;
   const bearer = token.value;
   tabs.postMessage({ type: "signed-out", token: bearer });
   end(SIGNED_OUT);
@@ -124,9 +137,12 @@ function takeCodeFromAddress() {
     navigate(location.pathname + returnTo, { replace: true });
     return { path: "session/oidc/finish", body: { secret, redirect_uri: redirectUri(), query } };
   }
-  if (address.value.path !== "/sign-in") return undefined;
-  const { code } = address.value.query;
-  navigate(href(), { replace: true });
+  const link = readAddress();
+  if (link.path !== SIGN_IN_PATH) return undefined;
+  const { code } = link.query;
+  // With unsaved input, the address returns to the screen that is shown.
+  if (hasUnsavedWork()) setQuery({});
+  else navigate(href(), { replace: true });
   return code ? { path: "session/link", body: { code } } : undefined;
 }
 

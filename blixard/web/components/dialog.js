@@ -5,6 +5,7 @@ import { Observable, useObservable } from "../lib/observable.js";
 import { IconButton } from "./buttons.js";
 
 /** @import { ComponentType, VNode } from "preact" */
+/** @import { useLeaveGuard } from "../lib/leave-guard.js" */
 
 const dialogs = new Observable(/** @type {VNode[]} */ ([]));
 let lastKey = 0;
@@ -53,25 +54,29 @@ export function Modal({ onClose, closeOnBackdrop, children, ...attributes }) {
     onClose();
   };
   const onClick = (/** @type {Event} */ event) => closeOnBackdrop && event.target === ref.current && onClose();
-  return html`<dialog ref=${ref} onCancel=${onCancel} onClick=${onClick} ...${attributes}>${children}</dialog>`;
+  // Browsers close a dialog at the second Esc, even if the page has prevented that.
+  const reopen = () => ref.current?.isConnected && ref.current.showModal();
+  return html`<dialog ref=${ref} onCancel=${onCancel} onClose=${reopen} onClick=${onClick} ...${attributes}>${children}</dialog>`;
 }
 
 /**
- * @param {{title: string, onClose: () => void, onSubmit?: () => void, footer?: Children, size?: "wide", children?: Children} & Record<string, unknown>} props
+ * With a `guard`, Esc and the close button ask before anything is lost.
+ * @param {{title: string, guard?: ReturnType<typeof useLeaveGuard>, onClose: () => void, onSubmit?: () => void, footer?: Children, size?: "wide", children?: Children} & Record<string, unknown>} props
  */
-export function Dialog({ title, onClose, onSubmit, footer, size, children, ...attributes }) {
+export function Dialog({ title, guard, onClose, onSubmit, footer, size, children, ...attributes }) {
   const titleId = useId();
+  const close = () => (!guard || guard.confirmClose()) && onClose();
   /** @param {Event} event */
   const submit = (event) => {
     event.preventDefault();
     onSubmit?.();
   };
   return html`
-    <${Modal} class=${classes("dialog", size)} aria-labelledby=${titleId} onClose=${onClose} ...${attributes}>
-      <form onSubmit=${submit}>
+    <${Modal} class=${classes("dialog", size)} aria-labelledby=${titleId} onClose=${close} ...${attributes}>
+      <form onSubmit=${submit} onInput=${guard?.onInput}>
         <div class="dialog-header">
           <h2 id=${titleId}>${title}</h2>
-          <${IconButton} icon="close" label="Close dialog" onClick=${onClose} />
+          <${IconButton} icon="close" label="Close dialog" onClick=${close} />
         </div>
         <div class="dialog-body stack">${children}</div>
         ${footer && html`<div class="dialog-footer">${footer}</div>`}

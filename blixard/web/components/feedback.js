@@ -1,6 +1,8 @@
 // Messages, and the empty, loading and error states of a screen.
+
 import { capitalize } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { messageLines } from "../lib/message-lines.js";
 import { snapshot } from "../store/cluster.js";
 import { Button } from "./buttons.js";
 import { Icon } from "./icons.js";
@@ -58,6 +60,11 @@ export function errorText({ message }) {
   const word = /^[a-z]+(?=[ :,])/.exec(message)?.[0];
   const { vms, nodes, volumes } = snapshot.value;
   return word && ![vms, nodes, volumes].some((rows) => rows.has(word)) ? capitalize(message) : message;
+}
+
+/** @param {{text: string}} props a message of the API, or one message per line */
+export function MessageLines({ text }) {
+  return html`<span>${messageLines(text).map((line) => html`<span class="message-line">${`${line} `}</span>`)}</span>`;
 }
 
 /**

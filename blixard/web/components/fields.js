@@ -3,7 +3,7 @@ import { createContext } from "preact";
 import { useContext, useId, useState } from "preact/hooks";
 import { classes, html } from "../lib/html.js";
 import { parseNumber, parseSize } from "../lib/parse.js";
-import { errorText } from "./feedback.js";
+import { errorText, MessageLines } from "./feedback.js";
 import { Icon } from "./icons.js";
 
 /** @import { ApiError } from "../api/errors.js" */
@@ -43,7 +43,7 @@ function useDescription({ name, hint, error }) {
   if (matches) errorsShownAtFields.add(apiError);
   const message = error || (matches && errorText(apiError));
   const description = message
-    ? html`<p class="field-error" id="${id}-note" role="alert">${message}</p>`
+    ? html`<p class="field-error" id="${id}-note" role="alert"><${MessageLines} text=${message} /></p>`
     : hint && html`<p class="field-hint" id="${id}-note">${hint}</p>`;
   const control = {
     id,
@@ -99,6 +99,7 @@ export function TextField({ mono, suggestions, ...props }) {
     (attributes) => html`
       <input
         type="text"
+        dir="auto"
         class=${classes("input", mono && "mono")}
         list=${suggestions && list}
         onInput=${onInput}
@@ -160,7 +161,7 @@ export function TextArea({ mono, ...props }) {
   return labelled(
     props,
     (attributes) => html`
-      <textarea class=${classes("input", mono && "mono")} rows="4" onInput=${onInput} ...${VERBATIM} ...${attributes} />
+      <textarea dir="auto" class=${classes("input", mono && "mono")} rows="4" onInput=${onInput} ...${VERBATIM} ...${attributes} />
     `,
   );
 }
@@ -197,6 +198,30 @@ export function Checkbox({ label, value, onChange, name, hint, error, ...attribu
       </label>
       ${description}
     </div>
+  `;
+}
+
+/**
+ * A choice of any number of names. A selected name is shown even if it is not an option, so that it can be removed.
+ * @param {FieldProps<string[]> & {options: string[], empty?: Children}} props
+ */
+export function Checklist({ label, value, onChange, options, empty, ...props }) {
+  const { control, description } = useDescription(props);
+  const boxes = [...new Set([...options, ...value])].map((name) => {
+    const checked = value.includes(name);
+    const toggle = () => onChange(checked ? value.filter((other) => other !== name) : [...value, name]);
+    return html`
+      <label key=${name} class="checkbox">
+        <input type="checkbox" name=${props.name} value=${name} checked=${checked} onChange=${toggle} />${name}
+      </label>
+    `;
+  });
+  return html`
+    <fieldset class="field" aria-describedby=${control["aria-describedby"]}>
+      <legend class="field-label">${label}</legend>
+      ${boxes.length > 0 ? html`<div class="checklist">${boxes}</div>` : html`<p class="muted">${empty}</p>`}
+      ${description}
+    </fieldset>
   `;
 }
 

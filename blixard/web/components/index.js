@@ -6,10 +6,11 @@ export { ChangePlan, ChangePreview, ChangeSection, Equivalents } from "./change/
 export { useChange } from "./change/use-change.js";
 export { CopyBlock, CopyButton, Diff } from "./code.js";
 export { Dialog, openDialog } from "./dialog.js";
-export { Empty, ErrorState, errorText, Loaded, Loading, Notice } from "./feedback.js";
+export { Empty, ErrorState, errorText, Loaded, Loading, MessageLines, Notice } from "./feedback.js";
 export {
   AmountInput,
   Checkbox,
+  Checklist,
   Field,
   FieldErrors,
   NumberField,
@@ -25,3 +26,4 @@ export { Menu } from "./menu.js";
 export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmLink } from "./status.js";
 export { Table } from "./table.js";
 export { toast } from "./toast.js";
+export { UserText } from "./user-text.js";

@@ -1,9 +1,10 @@
 import { html } from "../lib/html.js";
 import { Observable, useObservable } from "../lib/observable.js";
 import { IconButton } from "./buttons.js";
+import { MessageLines } from "./feedback.js";
 import { Icon } from "./icons.js";
 
-/** @typedef {{tone?: Tone, title: string, message?: string, link?: {label: string, href: string}}} Toast */
+/** @typedef {{tone?: Tone, title: string, message?: string, expires?: boolean, link?: {label: string, href: string}}} Toast */
 
 const VISIBLE_MS = 6000;
 const MAX_TOASTS = 4;
@@ -15,12 +16,12 @@ function dismiss(entry) {
 }
 
 /**
- * Shows a short message. Warnings and errors stay until the user dismisses them.
+ * Shows a short message. Without `expires`, warnings and errors stay until the user dismisses them.
  * @param {Toast} entry
  */
 export function toast(entry) {
   toasts.set([...toasts.value, entry].slice(-MAX_TOASTS));
-  if (entry.tone !== "danger" && entry.tone !== "warn") setTimeout(() => dismiss(entry), VISIBLE_MS);
+  if (entry.expires || (entry.tone !== "danger" && entry.tone !== "warn")) setTimeout(() => dismiss(entry), VISIBLE_MS);
 }
 
 export function clearToasts() {
@@ -35,7 +36,7 @@ export function ToastHost() {
       <${Icon} name=${entry.tone ?? "ok"} />
       <div class="grow">
         <strong>${entry.title}</strong>
-        ${entry.message && html`<div class="muted">${entry.message}</div>`}
+        ${entry.message && html`<div class="muted"><${MessageLines} text=${entry.message} /></div>`}
         ${entry.link && html`<div><a href=${entry.link.href} onClick=${() => dismiss(entry)}>${entry.link.label}</a></div>`}
       </div>
       <${IconButton} small icon="close" label="Dismiss" onClick=${() => dismiss(entry)} />

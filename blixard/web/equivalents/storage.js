@@ -162,9 +162,10 @@ function setPool({ spec, update_mask, create_only }) {
   const quota = quotas_mib && (sizes.length ? sizes.map((pair) => pair.join("=")) : [""]);
   const options = { name, ...flags, nodes, quotas, ...(flags.tenant === "" && { tenant: "*" }) };
   const node = nodes?.length === 0 ? [""] : nodes;
+  const negated = { "no-plain-directory": !create_only && flags.plain_directory === false };
   return {
     task: task(create_only ? "Create the pool" : "Change the pool", name, "pool", options),
-    commands: [command(create_only ? "pool create" : "pool update", [name], { ...flags, node, quota })],
+    commands: [command(create_only ? "pool create" : "pool update", [name], { ...flags, ...negated, node, quota })],
   };
 }
 

@@ -88,22 +88,36 @@ const COMPOUND_FIELDS = {
   },
 };
 
+/** @typedef {{user: string, ssh_keys: string[], hasPassword: boolean}} Account */
+
+/**
+ * The password is never displayed: the task reads a variable, and the command prompts.
+ * @param {Account} account
+ * @returns {Part}
+ */
+function mapAccount({ user, ssh_keys, hasPassword }) {
+  return {
+    options: { ...nonEmpty({ user, ssh_keys }), password: hasPassword ? new Expression("vm_password") : undefined },
+    flags: { user: user || undefined, "ssh-key": ssh_keys, password: hasPassword && "-" },
+  };
+}
+
 /**
  * Maps the fields that a request sets: those in the mask or, without a mask, those that are not empty.
  * @param {any} spec
  * @param {string[]} [mask]
- * @param {string[]} [sshKeys] The public keys from which the form built the user-data. They are no secret.
+ * @param {Account} [account] The values from which the user-data was generated.
  * @returns {Part}
  */
-export function mapSpec(spec, mask = [], sshKeys = []) {
+export function mapSpec(spec, mask = [], account = undefined) {
   const given = (mask.length > 0 ? mask : Object.keys(nonEmpty(spec))).filter((field) => field !== "name");
   const unknown = given.find((field) => !Object.hasOwn(VM_FIELDS, field));
   if (unknown) throw new Error(`The VM field ${unknown} has no Ansible or CLI equivalent.`);
   const parts = [...new Set(["image", ...Object.keys(VM_FIELDS)])]
     .filter((field) => given.includes(field))
     .map((field) =>
-      field === "user_data" && sshKeys.length > 0
-        ? { options: { ssh_keys: sshKeys }, flags: { "ssh-key": sshKeys } }
+      field === "user_data" && account
+        ? mapAccount(account)
         : (COMPOUND_FIELDS[field]?.(spec[field]) ??
           mapSetting(VM_FIELDS[field], spec[field] ?? VM_FIELDS[field].empty)),
     );

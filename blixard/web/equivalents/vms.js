@@ -25,9 +25,9 @@ function deleteVm({ name, force }) {
   };
 }
 
-/** `context.ssh_keys`: see `mapSpec`. @type {Mapping} */
+/** `context.account`: see `mapSpec`. @type {Mapping} */
 function create({ spec, update_mask, state, tenant, on_node }, context) {
-  const { options, flags } = mapSpec(spec, update_mask, context.ssh_keys);
+  const { options, flags } = mapSpec(spec, update_mask, context.account);
   const place = nonEmpty({ tenant, node: on_node });
   const started = state === "started";
   return {

@@ -25,6 +25,7 @@ from urllib.parse import urlsplit
 from playwright.sync_api import (
     Browser,
     ConsoleMessage,
+    Dialog,
     Page,
     ViewportSize,
     expect,
@@ -78,6 +79,8 @@ class Visit:
 
     :param origin: the node's HTTPS endpoint.
     :param other_origins: further servers that the pages may contact.
+    :ivar questions: what the pages have asked before leaving a form; ``beforeunload`` for a reload.
+    :ivar agrees: the answer to those questions.
     """
 
     def __init__(
@@ -91,6 +94,8 @@ class Visit:
     ) -> None:
         self.origin = origin
         self.problems: list[str] = []
+        self.questions: list[str] = []
+        self.agrees = True
         self._allowed = [re.compile(_NETWORK_CHANGED)]
         self._servers = {urlsplit(url).netloc for url in (origin, *other_origins)}
         self.context = browser.new_context(
@@ -107,6 +112,7 @@ class Visit:
         self.context.on("console", self._check_message)
         self.context.on("weberror", lambda error: self._report(f"uncaught: {error.error.stack}"))
         self.context.on("request", lambda request: self._check_url(request.url))
+        self.context.on("dialog", self._answer)
         self.context.on("page", self._watch_sockets)
 
     def __enter__(self) -> Self:
@@ -163,6 +169,13 @@ class Visit:
         ]
         self.problems.clear()
         assert not unexpected, "the browser reported:\n" + "\n".join(unexpected)
+
+    def _answer(self, dialog: Dialog) -> None:
+        if self.agrees:
+            dialog.accept()
+        else:
+            dialog.dismiss()
+        self.questions.append(dialog.message or dialog.type)
 
     def _report(self, problem: str) -> None:
         if problem not in self.problems:

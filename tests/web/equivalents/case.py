@@ -32,7 +32,8 @@ class Case:
 
     :param kind: the dialog's ``kind``.
     :param steps: open the dialog on the screen `route`.
-    :param fields: the values to enter, by the fields' names. A boolean sets a checkbox.
+    :param fields: the values to enter, by the fields' names. A boolean sets a checkbox. A list
+        of checkboxes takes names, separated by commas.
     :param expected: the part of the `state.State` that holds after the change, and not before.
     :param has_ids: the texts name generated values, so each cluster needs the texts of its own
         dialog.
@@ -76,6 +77,9 @@ def _enter(form: Locator, name: str, value: str | bool | Path) -> None:
         control.set_checked(value)
     elif isinstance(value, Path):
         control.set_input_files(value)
+    elif kind == "checkbox":
+        for box in form.locator(f'[name="{name}"]').all():
+            box.set_checked(box.get_attribute("value") in value.split(", "))
     elif kind == "radio":
         form.locator(f'[name="{name}"][value="{value}"]').check()
     elif kind == "select-one":

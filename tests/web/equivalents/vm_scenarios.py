@@ -9,6 +9,7 @@ from typing import Any
 from playwright.sync_api import Page
 
 from blixard.model.placement import PlacementSpec
+from blixard.model.pool import PoolSpec
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
 from tests.support.web.cluster import WebCluster
 from tests.web.equivalents.case import AWKWARD, Case, Rounds, Step, scenario
@@ -19,6 +20,7 @@ SSH_KEY = (
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f "
     'jörg\'s "laptop"'
 )
+NOTES = f"{AWKWARD}\n\n  second line"
 USER_DATA = "#cloud-config\npassword: '{{ secret }}'\n"
 
 
@@ -61,11 +63,13 @@ def create_case(name: str) -> Case:
     """Return a case that uses most fields of the form for a new VM."""
     fields: dict[str, Any] = {
         "spec.name": name,
-        "spec.description": AWKWARD,
+        "spec.description": NOTES,
         "spec.labels": f"note={AWKWARD}\nversion=1.10\nenabled=no",
         "spec.vcpus": "2",
         "spec.memory_mib": "0.125",
-        "spec.user_data": SSH_KEY,
+        "spec.max_memory_mib": "256M",
+        "user": "anna",
+        "ssh_keys": SSH_KEY,
         "spec.placement.apart": name,
         "spec.graphics": "vnc",
         "spec.on_crash": "restart",
@@ -74,7 +78,7 @@ def create_case(name: str) -> Case:
         "on_node": "n2",
     }
     labels = {"note": AWKWARD, "version": "1.10", "enabled": "no"}
-    vm = {"state": "running", "node": "n2", "description": AWKWARD, "labels": labels}
+    vm = {"state": "running", "node": "n2", "description": NOTES, "labels": labels}
     steps = [lambda page: page.get_by_label("Image").select_option(index=1)]
     return Case("vm.create", "/create-vm", steps, fields, {f"vm/{name}": vm})
 
@@ -170,6 +174,15 @@ def vm_settings(cluster: WebCluster, directory: Path) -> Rounds:
     assert not cluster.client.apply_vm(spec, dry_run=True).changed
     off = {"vm/replicate": {"ha": "none"}}
     yield [Case("vm.replication", route, ["Configure"], {"spec.protect.copies": "0"}, off)]
+
+
+@scenario("vm.ha")
+def shared_pool_ha(cluster: WebCluster, directory: Path) -> Rounds:
+    path = str(directory.parent)  # The path must be equal in all clusters.
+    cluster.client.set_pool(PoolSpec(name="shared", path=path, shared=True, plain_directory=True))
+    create_vms(cluster, "pooled", pool="shared")
+    for button, mode in (("Turn on", "restart"), ("Turn off", "none")):
+        yield [Case("vm.ha", "/vms/pooled/replication", [button], {}, {"vm/pooled": {"ha": mode}})]
 
 
 @scenario("vms.start vms.stop vms.restart vms.migrate vms.label vms.delete")

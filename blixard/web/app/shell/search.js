@@ -3,6 +3,7 @@ import { Modal } from "../../components/dialog.js";
 import { Icon, SearchInput, State } from "../../components/index.js";
 import { count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { confirmLeave } from "../../lib/leave-guard.js";
 import { vmFilter } from "../../screens/vms/query.js";
 import { useNodes, useVms } from "../../store/cluster.js";
 import { href, navigate } from "../router.js";
@@ -57,7 +58,7 @@ export function SearchDialog({ onClose }) {
   const open = (result) => {
     if (!result) return;
     onClose();
-    navigate(result.href);
+    if (confirmLeave()) navigate(result.href);
   };
   /** @param {KeyboardEvent} event */
   const onKeyDown = (event) => {

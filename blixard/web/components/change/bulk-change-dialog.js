@@ -5,10 +5,11 @@ import { reloadAll } from "../../api/hooks.js";
 import { Edit, senderFor } from "../../api/revisions.js";
 import { capitalize, count, number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { sleep } from "../../lib/timing.js";
 import { Button } from "../buttons.js";
 import { Dialog } from "../dialog.js";
-import { errorText } from "../feedback.js";
+import { errorText, MessageLines } from "../feedback.js";
 import { TextField } from "../fields.js";
 import { Icon } from "../icons.js";
 import { Progress } from "../status.js";
@@ -68,7 +69,7 @@ async function plan(item, describe) {
     /** @type {AnyReply} */
     const reply = await callToEnd(method, request);
     if (reply.changed === false || reply.operation === null) return { status: "unchanged", text: "Nothing to change" };
-    return { status: "planned", text: [describe(reply), ...(reply.warnings ?? [])].join(". ") };
+    return { status: "planned", text: [describe(reply), ...(reply.warnings ?? [])].join("\n") };
   } catch (error) {
     return { status: "refused", text: `Skipped: ${asApiError(error).message}` };
   }
@@ -91,7 +92,7 @@ function apply({ method, request, base }, doneText) {
 function OutcomeText({ outcome }) {
   if (!outcome) return html`<span class="muted">Waiting…</span>`;
   const { icon, style } = MARKS[outcome.status];
-  return html`<span class="outcome ${style}" data-status=${outcome.status}><${Icon} name=${icon} />${outcome.text}</span>`;
+  return html`<span class="outcome ${style}" data-status=${outcome.status}><${Icon} name=${icon} /><${MessageLines} text=${outcome.text} /></span>`;
 }
 
 /**
@@ -149,6 +150,7 @@ export function BulkChangeDialog(props) {
     if (finished && !failures) props.onDone?.();
   }, [finished]);
 
+  const guard = useLeaveGuard({ running: Boolean(confirmed) && !finished && title, submitted: Boolean(confirmed) });
   const submit = () => {
     if (!ready) return;
     setConfirmed(items);
@@ -182,7 +184,7 @@ export function BulkChangeDialog(props) {
     }
   `;
   return html`
-    <${Dialog} title=${title} size="wide" data-change=${kind} footer=${footer} onClose=${onClose} onSubmit=${submit}>
+    <${Dialog} title=${title} size="wide" data-change=${kind} guard=${guard} footer=${footer} onClose=${onClose} onSubmit=${submit}>
       <div class="change-columns">
         <div class="stack">
           ${children && html`<fieldset class="stack" disabled=${Boolean(confirmed)}>${children}</fieldset>`}

@@ -1,9 +1,10 @@
 import { useState } from "preact/hooks";
 import { html } from "../../lib/html.js";
+import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { Button } from "../buttons.js";
 import { Dialog } from "../dialog.js";
 import { FieldErrors, TextField } from "../fields.js";
-import { ChangePlan, callsOf, Equivalents } from "./preview.js";
+import { ChangePlan, callsOf, Equivalents, WarningCount } from "./preview.js";
 import { useChange } from "./use-change.js";
 
 /**
@@ -40,7 +41,9 @@ export function ChangeDialog({
     },
   });
   const ready = change.ready && (!typeToConfirm || typed.trim() === typeToConfirm);
+  const guard = useLeaveGuard({ running: change.busy && options.run && title, submitted: change.busy });
   const footer = html`
+    <${WarningCount} change=${change} />
     <${Button} onClick=${onClose}>${change.busy && !options.run ? "Close" : dismiss}<//>
     <${Button} type="submit" kind=${danger ? "danger" : "primary"} busy=${change.busy} disabled=${!ready} data-confirm="">
       ${confirm}
@@ -51,6 +54,7 @@ export function ChangeDialog({
       title=${title}
       size="wide"
       data-change=${options.kind}
+      guard=${guard}
       footer=${footer}
       onClose=${onClose}
       onSubmit=${() => ready && change.submit()}

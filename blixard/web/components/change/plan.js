@@ -2,7 +2,7 @@
 import { bytes, capitalize, duration, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { Diff } from "../code.js";
-import { errorText, Notice } from "../feedback.js";
+import { errorText, MessageLines, Notice } from "../feedback.js";
 import { Icon } from "../icons.js";
 import { Facts } from "../layout.js";
 import { Table } from "../table.js";
@@ -56,7 +56,7 @@ function OperationPlan({ operation }) {
       id: "way",
       label: "Action",
       cell: (step) =>
-        html`${STEP_NAMES[step.way]}${step.reason && html`<div class="muted small">${step.reason}</div>`}`,
+        html`${STEP_NAMES[step.way]}${step.reason && html`<div class="muted small"><${MessageLines} text=${step.reason} /></div>`}`,
     },
     { id: "target", label: "To", cell: (step) => step.target },
   ];
@@ -91,21 +91,20 @@ function replicaText({ used, reason, changed_bytes }, source) {
  * @param {{reply: PlanReply}} props
  */
 export function Plan({ reply }) {
-  const { changed, actions = [], before = "", after = "", nodes = [], warnings = [], operation } = reply;
+  const { changed, actions = [], before = "", after = "", nodes = [], operation } = reply;
   const verdicts = nodes.map(({ node, verdict, reason }) => ({
     ...VERDICTS[verdict],
     text: html`<strong>${node}</strong> <span class="muted">${reason || VERDICTS[verdict].text}</span>`,
   }));
   const unchanged = changed === false && !operation;
-  const detailed = unchanged || actions.length > 0 || operation || before !== after;
+  const detailed = unchanged || actions.length > 0 || operation || (after && before !== after);
   return html`
     ${unchanged && html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`}
     ${!detailed && html`<${PlanList} items=${[{ icon: "ok", tone: "ok", text: "The dry run succeeded." }]} />`}
     <${PlanList} items=${actions.map((action) => ({ text: capitalize(action) }))} />
     ${operation && html`<${OperationPlan} operation=${operation} />`}
     ${verdicts.length > 0 && html`<div class="muted small">Placement</div><${PlanList} items=${verdicts} />`}
-    ${before && after && html`<${Diff} before=${before} after=${after} />`}
+    ${after && (before || actions.length === 0) && html`<${Diff} before=${before} after=${after} />`}
     ${reply.reboot_required && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}
-    ${warnings.map((warning) => html`<${Notice} tone="warn">${errorText({ message: warning })}<//>`)}
   `;
 }

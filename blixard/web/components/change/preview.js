@@ -1,10 +1,11 @@
 import { useEffect, useState } from "preact/hooks";
 import { EditConflict } from "../../api/revisions.js";
 import { toYaml } from "../../equivalents/yaml.js";
+import { count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { Button } from "../buttons.js";
 import { CopyBlock, Diff } from "../code.js";
-import { errorText, Notice } from "../feedback.js";
+import { errorText, MessageLines, Notice } from "../feedback.js";
 import { errorsShownAtFields } from "../fields.js";
 import { Progress } from "../status.js";
 import { Plan } from "./plan.js";
@@ -31,7 +32,7 @@ function ErrorNotice({ title, error, actions }) {
   // The fields have been drawn by the time that the effect runs.
   useEffect(() => setAtField(errorsShownAtFields.has(error)), [error]);
   const text = atField ? "Correct the marked field." : errorText(error);
-  return html`<${Notice} tone="danger" title=${title} actions=${actions}>${text}<//>`;
+  return html`<${Notice} tone="danger" title=${title} actions=${actions}><${MessageLines} text=${text} /><//>`;
 }
 
 /** @param {{conflict: EditConflict, onContinue: () => void}} props */
@@ -57,12 +58,14 @@ export function ChangePlan({ change }) {
     return html`<${ConflictNotice} conflict=${error} onContinue=${() => change.acknowledge(error)} />`;
   }
   const { summary, request, plan } = options;
+  const warnings = change.warnings.map((message) => html`<${Notice} tone="warn">${errorText({ message })}<//>`);
   const retry = dryRun.error?.transient && html`<${Button} small onClick=${dryRun.retry}>Try again<//>`;
   return html`
     ${
       (summary || options.dryRun) &&
       html`
         <${ChangeSection} title=${options.dryRun ? "Plan (dry run)" : "Effect"} busy=${dryRun.pending}>
+          ${warnings.length > 0 && html`<div class="stack tight plan-warnings">${warnings}</div>`}
           ${summary && html`<div>${summary}</div>`}
           ${!request && options.dryRun && html`<p class="muted">Complete the form to see the plan.</p>`}
           ${dryRun.reply && (plan ? plan(dryRun.reply) : html`<${Plan} reply=${dryRun.reply} />`)}
@@ -72,6 +75,22 @@ export function ChangePlan({ change }) {
     }
     ${progress && html`<${Progress} label="Progress" stacked value=${0} ...${progress} />`}
     ${failure && html`<${ErrorNotice} title=${failure.transient ? "The result is unknown. It is safe to try again" : "The change failed"} error=${failure} />`}
+  `;
+}
+
+/**
+ * A button that scrolls to the plan's warnings, which a long form can push out of view.
+ * @param {{change: Change}} props
+ */
+export function WarningCount({ change: { warnings } }) {
+  if (warnings.length === 0) return null;
+  /** @param {{currentTarget: HTMLButtonElement}} event */
+  const reveal = (event) =>
+    event.currentTarget.form?.querySelector(".plan-warnings")?.scrollIntoView({ block: "nearest" });
+  return html`
+    <span class="grow">
+      <${Button} kind="quiet" icon="warn" onClick=${reveal}><span class="text-warn">${count(warnings.length, "warning")}</span><//>
+    </span>
   `;
 }
 

@@ -3,8 +3,11 @@ import { asApiError } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
 import { newRequestId } from "../../api/request-id.js";
 import { Edit, senderFor } from "../../api/revisions.js";
+import { token } from "../../api/token.js";
 import { href } from "../../app/router.js";
+import { useObservable } from "../../lib/observable.js";
 import { sleep } from "../../lib/timing.js";
+import { errorText } from "../feedback.js";
 import { toast } from "../toast.js";
 import { awaitVmUpdate } from "./vm-update.js";
 
@@ -24,6 +27,7 @@ import { awaitVmUpdate } from "./vm-update.js";
  * @property {Revision} [base] the resource that the form edits. Only the first value is used
  * @property {boolean | ApiCall | null} [dryRun] true previews the request itself; otherwise the call that previews it
  * @property {(reply: AnyReply) => Children} [plan] shows the reply of the dry run, instead of `Plan`
+ * @property {(reply: AnyReply) => string[]} [warnings] derives warnings from a reply that has no such field
  * @property {Children} [summary] says what will happen. It is shown above the plan
  * @property {Record<string, unknown>} [context] facts for the Ansible task and command that the request lacks
  * @property {(tools: {signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
@@ -54,13 +58,15 @@ export function dryRunCall({ method, request, dryRun }) {
 function useDryRun(preview, send) {
   const [attempt, setAttempt] = useState(0);
   const [result, setResult] = useState(/** @type {{key?: string, reply?: AnyReply, error?: ApiError}} */ ({}));
-  const key = preview ? JSON.stringify([preview, attempt]) : undefined;
+  // A form that has outlasted its session is planned again after the next sign-in.
+  const isSignedIn = Boolean(useObservable(token));
+  const key = preview ? JSON.stringify([preview, attempt, isSignedIn]) : undefined;
   const first = useRef(true);
 
   useEffect(() => {
     const delay = first.current ? 0 : TYPING_PAUSE_MS;
     first.current = false;
-    if (!preview) return;
+    if (!preview || !isSignedIn) return;
     const controller = new AbortController();
     const { signal } = controller;
     sleep(delay, signal)
@@ -82,18 +88,36 @@ function useDryRun(preview, send) {
 }
 
 /**
- * @param {ChangeOptions["success"]} success
+ * @param {ChangeOptions} options
  * @param {AnyReply} reply
+ * @returns {string[]}
  */
-function announce(success, reply) {
+function warningsOf(options, reply) {
+  return (reply && (options.warnings?.(reply) ?? reply.warnings)) ?? [];
+}
+
+/**
+ * Reports a change. A title such as "Draining n2" is soon outdated, so that toast always expires. Warnings that the
+ * plan did not show get a separate toast, which stays.
+ * @param {ChangeOptions} options
+ * @param {AnyReply} reply
+ * @param {string[]} planned the warnings of the plan
+ */
+function announce(options, reply, planned) {
+  const { success } = options;
   if (!success) return;
   const operation = reply?.operation?.id;
+  const warnings = warningsOf(options, reply);
+  const lines = (/** @type {string[]} */ messages) => messages.map((message) => errorText({ message })).join("\n");
   toast({
     title: typeof success === "function" ? success(reply) : success,
-    message: reply?.warnings?.join(" "),
-    tone: reply?.warnings?.length ? "warn" : "ok",
+    message: lines(warnings.filter((warning) => planned.includes(warning))),
+    tone: warnings.length ? "warn" : "ok",
+    expires: true,
     link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
   });
+  const message = lines(warnings.filter((warning) => !planned.includes(warning)));
+  if (message) toast({ tone: "warn", title: "Warning", message });
 }
 
 /**
@@ -101,7 +125,7 @@ function announce(success, reply) {
  * @param {ChangeOptions} options
  */
 export function useChange(options) {
-  const { method, request, run, success, onDone } = options;
+  const { method, request, run, onDone } = options;
   const [edit] = useState(() => options.base && new Edit(options.base));
   const send = senderFor(edit);
   const dryRun = useDryRun(dryRunCall(options), send);
@@ -114,6 +138,7 @@ export function useChange(options) {
   const running = useRef(/** @type {AbortController | null} */ (null));
   useEffect(() => () => running.current?.abort(), []);
 
+  const warnings = warningsOf(options, dryRun.reply);
   const failed = failure?.key === key ? failure : null;
   const ready = Boolean(request) && !busy && !dryRun.pending && !dryRun.error;
 
@@ -143,7 +168,7 @@ export function useChange(options) {
     }
     // The form closes in both cases, because its input is saved. The form for editing the VM offers another attempt.
     if (hostError) toast({ tone: "danger", title: "The change is saved, but was not applied", message: hostError });
-    else announce(success, reply);
+    else announce(options, reply, warnings);
     if (!signal.aborted) onDone?.(reply);
     reloadAll();
   };
@@ -158,6 +183,7 @@ export function useChange(options) {
   return {
     options,
     acknowledge,
+    warnings,
     dryRun,
     submit,
     ready,

@@ -127,7 +127,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${
       !quota &&
-      html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant}
+      html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant} suggestions=${quotas.map((other) => other.tenant)}
         hint="* sets the quota of all tenants that have none of their own." />`
     }
     <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>

@@ -1,4 +1,5 @@
 // API tokens: the list, creation and revocation.
+
 import { useEffect, useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import {
@@ -23,6 +24,7 @@ import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { useIdentity } from "../../store/session.js";
 import { mintToken } from "./mint.js";
+import { useKnownTenants } from "./tenant-field.js";
 
 /** @typedef {Schema<"Token"> & {isOwn: boolean}} TokenRow */
 
@@ -133,6 +135,10 @@ function CreateDialog({ onClose }) {
     minted && name
       ? { id: minted.id, secret_sha256: minted.secret_sha256, name, role, ttl_seconds: Number(lifetime), tenants }
       : null;
+  // A suggestion replaces the whole text, so it repeats the names before the last comma.
+  const completed = tenantList.slice(0, tenantList.lastIndexOf(",") + 1);
+  const remaining = useKnownTenants().filter((tenant) => !tenants.includes(tenant));
+  const suggestions = remaining.map((tenant) => `${completed} ${tenant}`.trim());
   const scope = tenants.length ? `, within ${tenants.join(" and ")}` : "";
   return html`<${ChangeDialog} kind="token.create" title="Create an API token" confirm="Create"
     method="TokenService/CreateToken" request=${request} summary=${`Anyone who has this token can ${ROLES[role]}${scope}.`}
@@ -144,7 +150,7 @@ function CreateDialog({ onClose }) {
         options=${Object.keys(ROLES).map((value) => ({ value, label: words(value) }))} />
       <${SelectField} label="Expires after" name="ttl_seconds" options=${LIFETIMES} value=${lifetime} onChange=${setLifetime} />
     </div>
-    <${TextField} label="Tenants" name="tenants" placeholder="All tenants" value=${tenantList} onChange=${setTenantList}
+    <${TextField} label="Tenants" name="tenants" placeholder="All tenants" value=${tenantList} onChange=${setTenantList} suggestions=${suggestions}
       hint="Restricts the token to these tenants. Separate the names with commas." />
   <//>`;
 }

@@ -3,7 +3,6 @@ import { useState } from "preact/hooks";
 import {
   ChangeDialog,
   Facts,
-  Notice,
   NumberField,
   PlanList,
   Segmented,
@@ -73,7 +72,7 @@ function specOf(form) {
 }
 
 /** @param {Schema<"BackupScheduleReply">} reply */
-function schedulePlan({ changed, schedule, warnings }) {
+function schedulePlan({ changed, schedule }) {
   if (!changed || !schedule) return html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`;
   const names = schedule.vms.map((vm) => vm.name);
   const items = [
@@ -82,7 +81,7 @@ function schedulePlan({ changed, schedule, warnings }) {
     ["Next run", schedule.spec.paused ? "None while paused" : html`<${Time} ms=${schedule.next_at_ms} />`],
     ["Keeps", capitalize(describeRetention(schedule.spec))],
   ];
-  return html`<${Facts} items=${items} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+  return html`<${Facts} items=${items} />`;
 }
 
 /** @param {{schedule?: Schema<"BackupSchedule">, onClose: () => void}} props Without `schedule`, creates a schedule. */
@@ -146,7 +145,7 @@ export function PauseDialog({ schedule, onClose }) {
 }
 
 /** @param {Schema<"PruneBackupScheduleReply">} reply */
-function prunePlan({ backups, warnings }) {
+function prunePlan({ backups }) {
   const pruned = backups.flatMap(({ backup, kept_by }) => (kept_by.length || !backup ? [] : [backup]));
   const items = [
     ...pruned.map((backup) => ({
@@ -156,7 +155,7 @@ function prunePlan({ backups, warnings }) {
     })),
     { icon: "ok", text: `Keep ${count(backups.length - pruned.length, "backup")}` },
   ];
-  return html`<${PlanList} items=${items} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+  return html`<${PlanList} items=${items} />`;
 }
 
 /** @param {ScheduleDialogProps} props */

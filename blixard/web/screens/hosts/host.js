@@ -103,7 +103,7 @@ function Maintenance({ node }) {
     (operation) => operation.kind === "drain_node" && operation.source === node.name,
   );
   if (node.state === "active") return null;
-  const reason = node.reason && html`<p>Reason: ${node.reason}</p>`;
+  const reason = node.reason && html`<p>Reason: <bdi>${node.reason}</bdi></p>`;
   if (node.state === "draining") {
     const steps = drain?.steps ?? [];
     const done = steps.filter((step) => step.state === "done").length;

@@ -1,9 +1,11 @@
 // The state and the load of a host, as the list and the host's page show them.
+
 import { useCall } from "../../api/hooks.js";
 import { Badge, Meter, None, State } from "../../components/index.js";
 import { bytes, mib, percent } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges, useCluster, useNodes } from "../../store/cluster.js";
+import { useIdentity } from "../../store/session.js";
 
 /** Returns the cluster's members, which have what a node's record lacks: the role, the clock and the paths. */
 export function useMembers() {
@@ -40,18 +42,29 @@ export function MemoryMeter({ usage }) {
   return html`<${Meter} label="Memory in use" value=${used} max=${total} text=${`${bytes(used)} of ${bytes(total)}`} />`;
 }
 
+/** The API reports no allocation to a tenant, because it would reveal the load of other tenants. */
+function HiddenFromTenants() {
+  return html`<${None} /> <span class="muted small">Not shown to tenants</span>`;
+}
+
 /**
  * The memory that the scheduler has promised to guests, whether or not they use it.
  * @param {{node: Schema<"Node">}} props
  */
 export function AllocationMeter({ node }) {
+  if (useIdentity().tenants.length > 0) return html`<${HiddenFromTenants} />`;
+  const reserved = node.load.reserved_memory_mib;
   const limit = node.load.most_memory_mib || node.memory_mib;
   const text = `${mib(node.load.memory_mib)} of ${mib(limit)}`;
-  return html`<${Meter} label="Memory allocated to VMs" value=${node.load.memory_mib} max=${limit} text=${text} />`;
+  return html`
+    <${Meter} label="Memory allocated to VMs" value=${node.load.memory_mib} max=${limit} text=${text} />
+    ${reserved > 0 && html`<div class="muted small">${mib(reserved)} reserved for VMs that will return</div>`}
+  `;
 }
 
 /** @param {{node: Schema<"Node">}} props */
 export function VcpuMeter({ node }) {
+  if (useIdentity().tenants.length > 0) return html`<${HiddenFromTenants} />`;
   const limit = node.load.most_vcpus || node.cpus;
   const text = `${node.load.vcpus} of ${limit}`;
   return html`<${Meter} label="vCPUs allocated to VMs" value=${node.load.vcpus} max=${limit} text=${text} />`;

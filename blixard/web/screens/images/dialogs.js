@@ -1,4 +1,5 @@
 // The dialogs that add, distribute and delete images.
+
 import { useState } from "preact/hooks";
 import { stream, upload } from "../../api/client.js";
 import { ChangeDialog, Checkbox, Field, NumberField, openDialog, TextField } from "../../components/index.js";
@@ -6,6 +7,7 @@ import { bytes, count, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
 import { TenantField } from "../access/tenant-field.js";
+import { suggestReference } from "./file-name.js";
 import { referenceOf } from "./reference.js";
 
 /** @typedef {{image: Schema<"Image">, onClose: () => void, onDone?: () => void}} ImageDialogProps */
@@ -33,10 +35,14 @@ export function imageActions(image, onDeleted) {
   ];
 }
 
-/** The inputs that an upload and a fetch have in common. `record` is null until they are complete. */
-function useImageRecord() {
-  const [name, setName] = useState("");
-  const [version, setVersion] = useState("");
+/**
+ * The inputs that an upload and a fetch have in common. `record` is null until they are complete.
+ * @param {string} [fileName] provides the name and the version until the user types them
+ */
+function useImageRecord(fileName = "") {
+  const suggested = suggestReference(fileName);
+  const [name = suggested.name, setName] = useState(/** @type {string | undefined} */ (undefined));
+  const [version = suggested.version, setVersion] = useState(/** @type {string | undefined} */ (undefined));
   const [tenant, setTenant] = useState("");
   const fields = html`<div class="form-row">
       <${TextField} label="Name" name="name" placeholder="debian" required value=${name} onChange=${setName} />
@@ -49,7 +55,7 @@ function useImageRecord() {
 /** @param {{onClose: () => void}} props */
 export function UploadDialog({ onClose }) {
   const [file, setFile] = useState(/** @type {File | undefined} */ (undefined));
-  const { fields, record } = useImageRecord();
+  const { fields, record } = useImageRecord(file?.name);
   const request = file && record ? { ...record, size_bytes: file.size } : null;
 
   /** @param {RunContext} context */
@@ -66,7 +72,7 @@ export function UploadDialog({ onClose }) {
   const choose = (event) => setFile(event.currentTarget.files?.[0]);
   const summary =
     request &&
-    `${bytes(request.size_bytes)} will be uploaded and stored as ${referenceOf(request)}. Keep this tab open until the upload ends.`;
+    `${bytes(request.size_bytes)} will be uploaded and stored as ${referenceOf(request)}. Keep this dialog open until the upload ends.`;
   return html`<${ChangeDialog} kind="image.upload" title="Upload an image" confirm="Upload"
     method="VmImageService/UploadVmImage" request=${request} context=${{ file: file?.name }} summary=${summary} run=${run}
     success=${request && `Uploaded ${referenceOf(request)}`} onClose=${onClose}>
@@ -81,7 +87,7 @@ export function UploadDialog({ onClose }) {
 export function FetchDialog({ onClose }) {
   const [url, setUrl] = useState("");
   const [checksum, setChecksum] = useState("");
-  const { fields, record } = useImageRecord();
+  const { fields, record } = useImageRecord(URL.canParse(url) ? new URL(url).pathname.split("/").at(-1) : "");
   const request = url && record ? { ...record, url, checksum } : null;
 
   /** @param {RunContext} context */
@@ -96,7 +102,7 @@ export function FetchDialog({ onClose }) {
   };
   const summary =
     request &&
-    `The host will download the file and store it as ${referenceOf(request)}. Keep this tab open until the download ends.`;
+    `The host will download the file and store it as ${referenceOf(request)}. Keep this dialog open until the download ends.`;
   return html`<${ChangeDialog} kind="image.fetch" title="Fetch an image from a URL" confirm="Fetch"
     method="VmImageService/FetchVmImage" request=${request} summary=${summary} run=${run}
     success=${request && `Fetched ${referenceOf(request)}`} onClose=${onClose}>

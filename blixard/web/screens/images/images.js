@@ -1,4 +1,5 @@
 // The list of images, with the transfers that are running.
+
 import { useCall } from "../../api/hooks.js";
 import { href, setQuery } from "../../app/router.js";
 import {
@@ -18,6 +19,7 @@ import { bytes, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useImages, useSynced } from "../../store/cluster.js";
 import { FetchDialog, imageActions, UploadDialog } from "./dialogs.js";
+import { NoImages } from "./no-images.js";
 import { ImageLink, referenceOf } from "./reference.js";
 import { RulesDialog } from "./rules-dialog.js";
 import { Transfers } from "./transfers.js";
@@ -97,7 +99,7 @@ export default function Images({ query }) {
     <//>`;
   const empty = images.length
     ? html`<${Empty} icon="search" title="No image matches the filter" />`
-    : html`<${Empty} icon="image" title="No images">Every VM starts from an image. Upload a disk image, or fetch a distribution's cloud image.<//>`;
+    : html`<${NoImages} />`;
   return html`<${Page} title="Images" actions=${actions}
     subtitle=${images.length > 0 && `${count(images.length, "image")}, ${bytes(total)} in total`}>
     <${Transfers} refresh=${catalog} />

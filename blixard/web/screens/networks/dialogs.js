@@ -1,7 +1,10 @@
 // The dialogs that create, change and delete a cluster network.
+
 import { useState } from "preact/hooks";
 import { ChangeDialog, NumberField, Segmented, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { TenantField } from "../access/tenant-field.js";
+import { HostsField } from "../hosts/hosts-field.js";
 
 /** @typedef {Schema<"NetworkSpec">} Spec */
 
@@ -32,17 +35,16 @@ export function NetworkDialog({ base, onClose }) {
   const old = base?.spec;
   const [values, setValues] = useState(old ?? BLANK);
   const [kind, setKind] = useState(values.bridge ? "bridge" : "vxlan");
-  const [nodes, setNodes] = useState(values.nodes.join(", "));
   const isBridge = kind === "bridge";
   const unused = isBridge ? { subnet: "", mtu: 0 } : { bridge: "", vlan: 0, trunk: "" };
-  const spec = { ...values, ...unused, nodes: nodes.split(/[\s,]+/).filter(Boolean) };
+  const spec = { ...values, ...unused };
   const isComplete = spec.name && (spec.bridge || !isBridge);
 
   /** @param {keyof Spec} field */
   const bind = (field) => ({
     name: `spec.${field}`,
     value: values[field] === 0 ? null : values[field],
-    onChange: (/** @type {string | number | null} */ value) =>
+    onChange: (/** @type {string | string[] | number | null} */ value) =>
       setValues((current) => ({ ...current, [field]: value ?? 0 })),
   });
   const vxlanFields = html`<div class="form-row">
@@ -62,8 +64,8 @@ export function NetworkDialog({ base, onClose }) {
     <${Segmented} label="Kind" name="kind" options=${KINDS} value=${kind} onChange=${setKind} />
     ${isBridge ? bridgeFields : vxlanFields}
     <div class="form-row">
-      <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />
-      <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
+      <${TenantField} ...${bind("tenant")} placeholder="All tenants" />
+      <${HostsField} ...${bind("nodes")} />
     </div>
   <//>`;
 }

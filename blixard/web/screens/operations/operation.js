@@ -9,6 +9,7 @@ import {
   Facts,
   HostLink,
   Loading,
+  MessageLines,
   Notice,
   openDialog,
   Page,
@@ -99,7 +100,7 @@ function Steps({ operation }) {
   const detail = (step) => {
     const migration = operations.get(step.operation);
     if (migration && isRunning(migration)) return html`<${Progress} label=${step.name} ...${progressOf(migration)} />`;
-    return html`<span class="muted">${step.reason}</span>`;
+    return html`<span class="muted"><${MessageLines} text=${step.reason} /></span>`;
   };
   /** @type {Column<Schema<"OperationStep">>[]} */
   const columns = [

@@ -6,6 +6,7 @@ import { html } from "../../lib/html.js";
 import { useImages, useNodes, useSynced, useVms } from "../../store/cluster.js";
 import { can, useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
+import { ImageAdvice } from "../images/no-images.js";
 import { BusiestVms, RecentChanges } from "./activity.js";
 import { Attention } from "./attention.js";
 import { Hosts } from "./hosts.js";
@@ -85,7 +86,7 @@ function FirstSteps() {
     : html`<${Button} kind="primary" icon="image" href=${href("images")} needs="VmImageService/FetchVmImage">Add an image<//>`;
   const text = hasImage
     ? "Each dialog also shows the Ansible task for its change."
-    : "A VM boots from a cloud image, so add an image first.";
+    : html`A VM needs an image. <${ImageAdvice} />`;
   return html`<${Card}><${Empty} icon="vm" title="No VMs yet" action=${action}>${text}<//><//>`;
 }
 

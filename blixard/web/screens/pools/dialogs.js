@@ -1,8 +1,11 @@
 // The dialogs that create, change and delete a storage pool.
+
 import { useState } from "preact/hooks";
-import { ChangeDialog, Checkbox, TextField } from "../../components/index.js";
+import { ChangeDialog, Checkbox, Plan, PlanList, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { parseInlinePairs, parseSize } from "../../lib/parse.js";
+import { TenantField } from "../access/tenant-field.js";
+import { HostsField } from "../hosts/hosts-field.js";
 
 /** @typedef {Schema<"PoolSpec">} Spec */
 
@@ -11,9 +14,6 @@ export const DELETE = "PoolService/DeletePool";
 
 /** @type {Spec} */
 const BLANK = { name: "", path: "", shared: false, nodes: [], tenant: "", plain_directory: false, quotas_mib: {} };
-
-/** @param {string} text */
-const words = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 /** Returns the sizes in MiB, or null if an entry is malformed. @param {string} text */
 function parseQuotas(text) {
@@ -34,33 +34,49 @@ function requestFor(spec, old) {
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
+/** @param {Schema<"PoolReply">} reply */
+function hostWarnings({ pool }) {
+  const unavailable = (pool?.nodes ?? []).filter(({ problem }) => problem);
+  return unavailable.map(({ node, problem }) => `Unavailable on ${node}: ${problem}`);
+}
+
+/** @param {Schema<"PoolReply">} reply */
+function poolPlan(reply) {
+  const available = (reply.pool?.nodes ?? []).filter(({ problem }) => !problem);
+  const items = available.map(({ node }) => ({ icon: "ok", tone: "ok", text: `${node} has the directory` }));
+  return html`<${PlanList} items=${items} /><${Plan} reply=${reply} />`;
+}
+
 /** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a pool. */
 export function PoolDialog({ base, onClose }) {
   const old = base?.spec;
   const [values, setValues] = useState(old ?? BLANK);
-  const [nodes, setNodes] = useState(values.nodes.join(", "));
   const sizes = Object.entries(values.quotas_mib).map(([tenant, mib]) => `${tenant}=${Number(mib) / 1024}`);
   const [quotas, setQuotas] = useState(sizes.join(", "));
   const quotas_mib = parseQuotas(quotas);
-  const spec = quotas_mib && { ...values, nodes: words(nodes), quotas_mib };
+  const spec = quotas_mib && { ...values, quotas_mib };
 
   /** @param {keyof Spec} field */
   const bind = (field) => ({
     name: `spec.${field}`,
     value: values[field],
-    onChange: (/** @type {string | boolean} */ value) => setValues((current) => ({ ...current, [field]: value })),
+    onChange: (/** @type {string | string[] | boolean} */ value) =>
+      setValues((current) => ({ ...current, [field]: value })),
   });
   const identity = html`<${TextField} label="Name" ...${bind("name")} required />
     <${TextField} label="Path" ...${bind("path")} required placeholder="/mnt/nas" hint="The mount point on each host." />
-    <${Checkbox} label="Shared: all hosts see the same files, as on NFS or CephFS" ...${bind("shared")} />
-    <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />`;
+    <${Checkbox} label="Shared: all hosts see the same files, as on NFS or CephFS" ...${bind("shared")} />`;
+  const fixedPath = html`<${TextField} label="Path" ...${bind("path")} disabled
+    hint="To change the path, delete the pool and create it again." />`;
   return html`<${ChangeDialog} kind="pool.set" title=${old ? `Edit ${old.name}` : "Create a pool"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${spec?.name && spec.path ? requestFor(spec, old) : null}
+    plan=${poolPlan} warnings=${hostWarnings}
     base=${base} success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
-    ${!old && identity}
+    ${old ? fixedPath : identity}
+    <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />
     <div class="form-row">
-      <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />
-      <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
+      <${TenantField} ...${bind("tenant")} placeholder="All tenants" />
+      <${HostsField} ...${bind("nodes")} />
     </div>
     <${TextField} label="Quotas in GiB" name="spec.quotas_mib" value=${quotas} onChange=${setQuotas} placeholder="acme=500, *=100"
       error=${!quotas_mib && "Write each quota as TENANT=SIZE, such as acme=500 or acme=1.5TiB."} hint="* applies to tenants without their own quota." />

@@ -1,8 +1,10 @@
 // The dialogs that create, change and delete a security group.
+
 import { useState } from "preact/hooks";
 import { ChangeDialog, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { loadStyles } from "../../lib/styles.js";
+import { TenantField } from "../access/tenant-field.js";
 import { Rows } from "../vm/form-fields.js";
 
 await loadStyles(new URL("../vm/vm.css", import.meta.url));
@@ -66,7 +68,7 @@ export function SecurityGroupDialog({ base, onClose }) {
   const setter = (field) => (/** @type {unknown} */ value) => setSpec((current) => ({ ...current, [field]: value }));
   const identity = html`<div class="form-row">
     <${TextField} label="Name" name="spec.name" required value=${spec.name} onChange=${setter("name")} />
-    <${TextField} label="Tenant" name="tenant" placeholder="Default" value=${tenant} onChange=${setTenant} />
+    <${TenantField} value=${tenant} onChange=${setTenant} />
   </div>`;
   return html`<${ChangeDialog} kind="security-group.set" title=${old ? `Edit ${old.name}` : "Create a security group"}
     confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${requestFor(spec, tenant, old)}

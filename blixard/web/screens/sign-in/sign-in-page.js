@@ -44,6 +44,12 @@ function OidcButton({ label }) {
   `;
 }
 
+/** @param {{owner: string, hasOidc: boolean}} props Single sign-on leaves the page, which would discard the input. */
+function DraftNotice({ owner, hasOidc }) {
+  const newTab = html`<p>For single sign-on, <a href=${location.pathname} target="_blank">use a new tab</a>.</p>`;
+  return html`<${Notice} title="Your unsaved input is kept">Sign in as ${owner} to continue.${hasOidc && newTab}<//>`;
+}
+
 function TokenForm() {
   const [text, setText] = useState("");
   const { busy, error, start } = useAttempt(async () => {
@@ -64,11 +70,11 @@ function TokenForm() {
   `;
 }
 
-/** @param {{notice: Session["notice"]}} props */
-export function SignInPage({ notice }) {
+/** @param {{notice: Session["notice"], draftOwner?: string}} props */
+export function SignInPage({ notice, draftOwner }) {
   const [options, setOptions] = useState(/** @type {{oidc: {label: string} | null} | undefined} */ (undefined));
   useEffect(() => {
-    document.title = "Sign in · Blixard";
+    if (!draftOwner) document.title = "Sign in · Blixard";
     requestJson("session/options").then(setOptions, () => setOptions({ oidc: null }));
   }, []);
   return html`
@@ -77,6 +83,7 @@ export function SignInPage({ notice }) {
       <div class="standalone-card stack">
         <div><h1>Sign in</h1><p class="muted">${location.host}</p></div>
         <${SessionNotice} notice=${notice} />
+        ${draftOwner && html`<${DraftNotice} owner=${draftOwner} hasOidc=${Boolean(options?.oidc)} />`}
         ${options?.oidc && html`<${OidcButton} label=${options.oidc.label} />`}
         <div class="stack tight">
           <p>Run this command on a node, and open the one-time link that it prints.</p>

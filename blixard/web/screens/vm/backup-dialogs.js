@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { callToEnd } from "../../api/client.js";
 import { ApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
-import { ChangeDialog, Checkbox, Facts, Notice, Segmented, SelectField, TextField } from "../../components/index.js";
+import { ChangeDialog, Checkbox, Facts, Segmented, SelectField, TextField } from "../../components/index.js";
 import { bytes, count, dateTime, mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
@@ -23,8 +23,7 @@ const KEEP_OPEN = "Keep this dialog open until the end. Closing it cancels the w
  * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
  */
 function withProgress(method, request, inspect) {
-  return async ({ signal, requestId, report }) => {
-    const warn = (/** @type {Event} */ event) => event.preventDefault();
+  return ({ signal, requestId, report }) => {
     /** @param {StreamItem} item */
     const onItem = (item) => {
       const { done_bytes = 0, total_bytes = 0 } = item;
@@ -35,13 +34,8 @@ function withProgress(method, request, inspect) {
       });
       inspect?.(item);
     };
-    addEventListener("beforeunload", warn);
     report({ text: "Starting" });
-    try {
-      return await callToEnd(method, request, { signal, requestId, onItem: (item) => onItem(Object(item)) });
-    } finally {
-      removeEventListener("beforeunload", warn);
-    }
+    return callToEnd(method, request, { signal, requestId, onItem: (item) => onItem(Object(item)) });
   };
 }
 
@@ -71,7 +65,7 @@ export function TakeBackupDialog({ name, stores, store: initialStore, onClose })
 }
 
 /** @param {Schema<"RestoreVmProgress">} reply */
-function restorePlan({ vm, warnings }) {
+function restorePlan({ vm }) {
   if (!vm) return null;
   const { name, vcpus = 0, memory_mib = 0, disk_mib = 0, disks = [] } = vm.spec;
   const facts = [
@@ -79,7 +73,7 @@ function restorePlan({ vm, warnings }) {
     ["Hardware", `${count(vcpus, "vCPU")}, ${mib(memory_mib)} of memory, ${mib(disk_mib)} root disk`],
     disks.length > 0 && ["Volumes", disks.map(({ volume }) => volume).join(", ")],
   ];
-  return html`<${Facts} items=${facts} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+  return html`<${Facts} items=${facts} />`;
 }
 
 /** @param {BackupDialogProps} props */
@@ -155,10 +149,10 @@ export function diskOptions({ volumes }) {
 }
 
 /** @param {Schema<"RestoreVmDiskProgress">} reply */
-function restoreDiskPlan({ volume, warnings }) {
+function restoreDiskPlan({ volume }) {
   if (!volume) return null;
   const facts = [["New volume", `${volume.name} on ${volume.node}, ${mib(volume.size_mib)}`]];
-  return html`<${Facts} items=${facts} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+  return html`<${Facts} items=${facts} />`;
 }
 
 /** @param {BackupDialogProps} props */

@@ -17,6 +17,7 @@ import {
 } from "../../components/index.js";
 import { bytes, count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { diskOptions } from "./backup-dialogs.js";
 
 /** @typedef {Schema<"VmBackupFile">} BackupFile */
@@ -95,6 +96,7 @@ export function BackupFilesDialog({ backup, onClose }) {
   const request = { name: backup.name, backup: backup.id, store: backup.store, disk, partition };
   const result = useCall("VmService/BrowseVmBackup", { ...request, path: pathOf(names) });
   const { start, busy, notice } = useDownload();
+  const guard = useLeaveGuard({ running: busy && "Download", submitted: true });
 
   /** @param {Partial<typeof place>} change */
   const go = (change) => {
@@ -129,7 +131,7 @@ export function BackupFilesDialog({ backup, onClose }) {
   };
   const partitions = result.data?.partitions ?? [];
   return html`
-    <${Dialog} size="wide" title="Files of ${backup.name} as of ${dateTime(backup.created_at_ms)}" onClose=${onClose}>
+    <${Dialog} size="wide" title="Files of ${backup.name} as of ${dateTime(backup.created_at_ms)}" guard=${guard} onClose=${onClose}>
       <div class="form-row">
         <${SelectField} label="Disk" name="disk" options=${diskOptions(backup)} value=${disk}
           onChange=${(/** @type {string} */ value) => go({ disk: value, partition: 0 })} />

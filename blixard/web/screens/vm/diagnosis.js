@@ -1,6 +1,6 @@
 // Explains why a VM is not running, and what else needs attention. Pure.
 
-import { capitalize, count, mib } from "../../lib/format.js";
+import { capitalize, count, dateTime, mib } from "../../lib/format.js";
 
 /**
  * @typedef {object} Finding
@@ -50,38 +50,47 @@ function unreachableHost({ node, status: { message, ha, protection } }, onShared
 }
 
 /**
+ * Says who requested the VM's power state and when, or returns "" if the events do not tell.
+ * @param {Schema<"Vm">} vm
+ * @param {Schema<"AuditEvent">[]} events
+ */
+function describeRequest({ power, status }, events) {
+  const succeeded = events.filter(({ code }) => !code || code === "ok");
+  const last = succeeded.find(({ fields }) => fields.some((field) => field.startsWith("power=")));
+  if (power !== status.state || !last?.fields.includes(`power=${power}`)) return "";
+  return `${capitalize(power)} by ${last.principal} on ${dateTime(last.at_ms)}.`;
+}
+
+/**
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host
+ * @param {string} request The result of `describeRequest`.
  * @returns {Finding}
  */
-function stopped({ node, power, status: { message } }, host) {
-  if (host && host.state !== "active") {
-    const reason = host.reason && ` (${host.reason})`;
-    const text = paragraph(
-      message,
-      `The host ${node} is ${host.state}${reason}, and starts no VMs. Uncordon the host, or migrate the VM.`,
-    );
-    return { tone: "warn", title: "The VM is stopped, and its host is out of service", text, remedies: ["migrate"] };
-  }
+function stopped({ node, power, status: { message } }, host, request) {
   const cause =
     power === "stopped"
       ? "The VM was stopped on request, or has never been started."
       : "Nobody asked the cluster to stop the VM.";
-  return {
-    tone: "neutral",
-    title: "The VM is stopped",
-    text: paragraph(message, !message && cause),
-    remedies: ["start"],
-  };
+  const report = message && `The host reports: ${message}.`;
+  if (host && host.state !== "active") {
+    const reason = host.reason && ` (${host.reason})`;
+    const advice = `The host ${node} is ${host.state}${reason}, and starts no VMs. Uncordon the host, or migrate the VM.`;
+    const text = paragraph("", request, report, advice);
+    return { tone: "warn", title: "The VM is stopped, and its host is out of service", text, remedies: ["migrate"] };
+  }
+  const text = paragraph("", request, report) || cause;
+  return { tone: "neutral", title: "The VM is stopped", text, remedies: ["start"] };
 }
 
 /**
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host
  * @param {boolean} onSharedPool
+ * @param {string} request The result of `describeRequest`.
  * @returns {Finding | null}
  */
-function explainState(vm, host, onSharedPool) {
+function explainState(vm, host, onSharedPool, request) {
   const { state, message, streaming } = vm.status;
   const text = paragraph(message);
   switch (state) {
@@ -90,7 +99,7 @@ function explainState(vm, host, onSharedPool) {
     case "deleting":
       return { tone: "info", title: "The VM is being deleted", text, remedies: ["failover"] };
     case "stopped":
-      return stopped(vm, host);
+      return stopped(vm, host, request);
     case "failed":
       return { tone: "danger", title: "The VM has failed", text, remedies: ["start", "failover", "console"] };
     case "paused":
@@ -98,7 +107,7 @@ function explainState(vm, host, onSharedPool) {
         ? {
             tone: "neutral",
             title: "The VM is paused",
-            text: text || "The guest keeps its memory.",
+            text: paragraph("", request, text || "The guest keeps its memory."),
             remedies: ["resume"],
           }
         : { tone: "warn", title: "The guest was paused by its host", text, remedies: ["resume"] };
@@ -144,14 +153,15 @@ function changesIn({ status }, states, finding) {
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host Undefined for a user who cannot see hosts.
  * @param {boolean} onSharedPool
+ * @param {Schema<"AuditEvent">[]} events The VM's history, newest first.
  * @returns {Finding[]}
  */
-export function diagnose(vm, host, onSharedPool) {
+export function diagnose(vm, host, onSharedPool, events) {
   const { disk_damage, reboot_required, protection, ha, state } = vm.status;
   const reachable = state !== "unknown";
   /** @type {(Finding | false | "" | null | undefined)[]} */
   const findings = [
-    explainState(vm, host, onSharedPool),
+    explainState(vm, host, onSharedPool, describeRequest(vm, events)),
     disk_damage && { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] },
     vm.reverting_to && { tone: "info", title: `The VM is being reverted to the snapshot ${vm.reverting_to}`, text: "" },
     changesIn(vm, ["failed"], { tone: "danger", title: "A saved change was not applied", remedies: ["edit"] }),

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import { href, navigate } from "../../app/router.js";
-import { Loaded, Page, useChange } from "../../components/index.js";
+import { Card, ErrorState, Loaded, Page, useChange } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { VmForm } from "./form.js";
 import { updateRequest } from "./form-request.js";
@@ -28,8 +28,8 @@ function retryRequest(spec, pending) {
   return { spec: { name: spec.name, ...Object.fromEntries(values) }, update_mask: values.map(([key]) => key) };
 }
 
-/** @param {{name: string, spec: Schema<"VmSpec">, revision: number, pending: Schema<"PendingChange">[]}} props */
-function EditForm({ name, spec, revision, pending }) {
+/** @param {{name: string, spec: Schema<"VmSpec">, revision: number, tenant: string, pending: Schema<"PendingChange">[]}} props */
+function EditForm({ name, spec, revision, tenant, pending }) {
   // The comparison is with the spec that the user started from, so that a change by somebody else is not undone.
   const [before] = useState(spec);
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
@@ -53,7 +53,7 @@ function EditForm({ name, spec, revision, pending }) {
   return html`
     <${VmForm} change=${change} confirm="Save" cancel=${href("vms", name)}>
       <${GeneralSection} ...${props} />
-      <${ResourcesSection} ...${props} images=${images} />
+      <${ResourcesSection} ...${props} images=${images} tenant=${tenant} />
       <${IoLimitsSection} ...${props} />
       <${PlacementSection} ...${props} />
       <${HardwareSection} ...${props} />
@@ -64,6 +64,7 @@ function EditForm({ name, spec, revision, pending }) {
 /** @param {{params: {name: string}}} props */
 export default function EditVm({ params: { name } }) {
   const result = useCall("VmService/GetVmStatus", { name });
+  const actions = useCall("VmService/ListAllowedActions", { name });
   const crumbs = [
     { label: "Virtual machines", href: href("vms") },
     { label: name, href: href("vms", name) },
@@ -71,6 +72,11 @@ export default function EditVm({ params: { name } }) {
   /** @param {ReplyOf<"VmService/GetVmStatus">} reply */
   const form = ({ vm }) =>
     vm &&
-    html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} pending=${vm.status.pending_changes} />`;
-  return html`<${Page} title="Edit ${name}" crumbs=${crumbs}><${Loaded} result=${result}>${form}<//><//>`;
+    html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} tenant=${vm.tenant} pending=${vm.status.pending_changes} />`;
+  /** @param {ReplyOf<"VmService/ListAllowedActions">} reply */
+  const content = ({ allowed }) =>
+    allowed.includes("VmService/UpdateVm")
+      ? html`<${Loaded} result=${result}>${form}<//>`
+      : html`<${Card}><${ErrorState} error=${{ code: "permission_denied", message: `You may not change ${name}.` }} /><//>`;
+  return html`<${Page} title="Edit ${name}" crumbs=${crumbs}><${Loaded} result=${actions}>${content}<//><//>`;
 }

@@ -6,21 +6,23 @@ import {
   AmountInput,
   Button,
   Checkbox,
+  Checklist,
   Field,
   IconButton,
   SelectField,
   TextArea,
   TextField,
 } from "../../components/index.js";
+import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { parseSize } from "../../lib/parse.js";
 import { formatForwards, parseForwards } from "./form-request.js";
 
 /**
  * A size in MiB, entered as a number with a typed or a selected unit. An empty field has the value undefined.
- * @param {{label: string, name: string, hint?: string, placeholder?: string, value?: number, onChange: (mib?: number) => void}} props
+ * @param {{label: string, name: string, hint?: string, placeholder?: string, defaultMib?: number, value?: number, onChange: (mib?: number) => void}} props
  */
-export function SizeField({ label, name, hint, placeholder, value, onChange }) {
+export function SizeField({ label, name, hint, placeholder, defaultMib, value, onChange }) {
   const [factor, setFactor] = useState(value && value % 1024 ? 1 : 1024);
   const [text, setText] = useState(value ? String(value / factor) : "");
   /** @type {(text: string, factor: number) => void} */
@@ -34,7 +36,7 @@ export function SizeField({ label, name, hint, placeholder, value, onChange }) {
   const inputs = (control) => html`
     <div class="vm-size">
       <${AmountInput}
-        placeholder=${placeholder}
+        placeholder=${defaultMib ? mib(defaultMib) : placeholder}
         value=${text}
         problem=${error}
         onText=${(/** @type {string} */ next) => change(next, factor)}
@@ -180,4 +182,18 @@ export function VolumeRows({ disks, volumes, onChange }) {
     </div>
   `;
   return html`<${Rows} noun="volume" items=${disks} blank=${{ volume: "" }} onChange=${onChange}>${fields}<//>`;
+}
+
+/** @param {{tenant: string, name: string, value: string[], onChange: (groups: string[]) => void}} props */
+export function SecurityGroupsField({ tenant, ...props }) {
+  const groups = useCall("SecurityGroupService/ListSecurityGroups", {}).data?.groups ?? [];
+  return html`
+    <${Checklist}
+      label="Security groups"
+      hint="A VM without groups is not filtered. Not available on “user”."
+      options=${groups.filter((group) => group.tenant === tenant).map(({ spec }) => spec.name)}
+      empty="The tenant ${tenant} has no security groups."
+      ...${props}
+    />
+  `;
 }

@@ -83,14 +83,3 @@ export function parseSshKeys(text) {
   const keys = [...new Set(lines.filter((line) => line && !line.startsWith("#")))];
   return keys.every((key) => /^(?:ssh|ecdsa|sk)-\S+ AAAA[\w+/=]+(?: \P{C}*)?$/u.test(key)) ? keys : null;
 }
-
-/**
- * Returns the user-data that authorizes SSH keys. The bytes equal those of `blixard vm create --ssh-key` and of the
- * option `ssh_keys` (blixard/cloud_init), so that the equivalent task reports no change for a VM from this form.
- * @param {string[]} keys
- */
-export function sshUserData(keys) {
-  const escaped = (/** @type {string} */ char) => `\\U${char.codePointAt(0)?.toString(16).padStart(8, "0")}`;
-  const lines = keys.map((key) => `  - "${key.replace(/["\\]/g, "\\$&").replace(/[^ -~]/gu, escaped)}"\n`);
-  return keys.length > 0 ? `#cloud-config\nssh_authorized_keys:\n${lines.join("")}` : "";
-}

@@ -7,7 +7,7 @@ import { html } from "../../lib/html.js";
 import { parsePairs } from "../../lib/parse.js";
 import { useNodes } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
-import { NicRows, ParsedField, SizeField, VolumeRows } from "./form-fields.js";
+import { NicRows, ParsedField, SecurityGroupsField, SizeField, VolumeRows } from "./form-fields.js";
 import { formatPairs, parseList } from "./form-request.js";
 
 /** @import { VmField } from "../../api/vm-fields.js" */
@@ -117,14 +117,14 @@ export function GeneralSection(props) {
   `;
 }
 
-/** @param {SectionProps & {images: Schema<"Image">[]}} props A new VM has at least one interface. */
+/** @param {SectionProps & {images: Schema<"Image">[], tenant: string}} props A new VM has at least one interface. */
 export function ResourcesSection(props) {
-  const { draft, set, defaults, images, isNew = false } = props;
+  const { draft, set, defaults, images, tenant, isNew = false } = props;
   const volumes = useCall("VolumeService/ListVolumes", {}).data?.volumes ?? [];
   const networks = [...useNodes().values()].flatMap((node) => node.networks);
   const discs = imageReferences(images.filter(({ format }) => format === "raw"));
   const sizeField = (/** @type {"memory_mib" | "disk_mib"} */ field, /** @type {string} */ label) =>
-    html`<${SizeField} label=${label} placeholder="Default" ...${bind({ draft, set }, field)} />`;
+    html`<${SizeField} label=${label} placeholder="Default" defaultMib=${defaults?.[field]} ...${bind({ draft, set }, field)} />`;
   return html`
     <${Card} title="CPU, memory and disks">
       <div class="stack">
@@ -139,6 +139,14 @@ export function ResourcesSection(props) {
           />
           ${sizeField("memory_mib", "Memory")}${sizeField("disk_mib", "Root disk")}
         </div>
+        <${SizeField}
+          label="Maximum memory"
+          name="spec.max_memory_mib"
+          placeholder="Same as the memory"
+          hint="A running VM's memory can grow to this size without a restart."
+          value=${draft.max_memory_mib}
+          onChange=${(max_memory_mib = 0) => set({ max_memory_mib })}
+        />
         ${plainRows(props, "cpu_and_memory", "storage")}
         <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
         <${SelectField}
@@ -161,14 +169,7 @@ export function ResourcesSection(props) {
           networks=${[...BUILT_IN_NETWORKS, ...networks]}
           onChange=${(/** @type {Schema<"NicSpec">[]} */ nics) => set({ nics })}
         />
-        <${ParsedField}
-          label="Security groups"
-          name="spec.security_groups"
-          hint="Separate the names with commas. A VM without groups is not filtered. Not available on “user”."
-          initial=${draft.security_groups?.join(", ") ?? ""}
-          parse=${parseList}
-          onChange=${(/** @type {string[]} */ security_groups) => set({ security_groups })}
-        />
+        <${SecurityGroupsField} tenant=${tenant} ...${bind({ draft, set }, "security_groups", [])} />
         ${plainRows(props, "network")}
       </div>
     <//>

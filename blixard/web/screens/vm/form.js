@@ -1,5 +1,7 @@
+import { navigate } from "../../app/router.js";
 import { Button, Card, ChangePreview, FieldErrors } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { loadStyles } from "../../lib/styles.js";
 
 await loadStyles(new URL("./vm.css", import.meta.url));
@@ -13,20 +15,21 @@ await loadStyles(new URL("./vm.css", import.meta.url));
  * @param {Children} props.children
  */
 export function VmForm({ change, confirm, cancel, children }) {
+  const guard = useLeaveGuard({ changed: Boolean(change.options.request), submitted: change.busy });
   /** @param {Event} event */
   const submit = (event) => {
     event.preventDefault();
     change.submit();
   };
   return html`
-    <form class="vm-form" onSubmit=${submit}>
+    <form class="vm-form" onSubmit=${submit} onInput=${guard.onInput}>
       <${FieldErrors.Provider} value=${change.error}>
         <fieldset class="stack" disabled=${change.busy}>${children}</fieldset>
       <//>
       <${Card} class="vm-form-preview">
         <${ChangePreview} change=${change} />
         <div class="row end vm-form-buttons">
-          <${Button} href=${cancel}>Cancel<//>
+          <${Button} onClick=${() => navigate(cancel)}>Cancel<//>
           <${Button} type="submit" kind="primary" busy=${change.busy} disabled=${!change.ready} data-confirm="">${confirm}<//>
         </div>
       <//>

@@ -106,6 +106,29 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   `;
 }
 
+/** @param {{vm: Schema<"Vm">, onClose: () => void}} props The VM is on a shared pool, and needs no replica. */
+function HighAvailabilityDialog({ vm: { spec, revision }, onClose }) {
+  const turnsOn = spec.ha !== "restart";
+  const verb = turnsOn ? "Turn on" : "Turn off";
+  const summary = turnsOn
+    ? "If its host fails, the VM restarts on another host of the pool. This needs three voters and fencing. The guest is killed if its host loses the quorum."
+    : "If its host fails, the VM stays down until the host returns or an administrator fails the VM over.";
+  return html`
+    <${ChangeDialog}
+      kind="vm.ha"
+      title="${verb} high availability for ${spec.name}"
+      confirm=${verb}
+      method="VmService/ApplyVm"
+      request=${updateRequest(spec.name ?? "", spec, { ha: turnsOn ? "restart" : "none" })}
+      base=${{ spec, revision }}
+      dryRun
+      summary=${summary}
+      success="Updated the high availability of ${spec.name}"
+      onClose=${onClose}
+    />
+  `;
+}
+
 /** @param {Replica} replica */
 function replicaState({ damaged, taken_at_ms, late, message }) {
   const [value, label] = damaged
@@ -152,9 +175,9 @@ function HighAvailability({ ha, shared = false }) {
 /** @param {import("./vm.js").TabProps} props */
 export function Replication({ vm, row, allows }) {
   const { copies, every_seconds } = settingsOf(vm.spec).protect;
-  const configure = (/** @type {string} */ label) =>
+  const configure = (/** @type {string} */ label, dialog = ReplicationDialog) =>
     allows("VmService/UpdateVm") &&
-    html`<${Button} icon="edit" onClick=${() => openDialog(ReplicationDialog, { vm })}>${label}<//>`;
+    html`<${Button} icon="edit" onClick=${() => openDialog(dialog, { vm })}>${label}<//>`;
   if (row.on_shared_pool) {
     return html`
       <${Card}>
@@ -162,7 +185,9 @@ export function Replication({ vm, row, allows }) {
           The VM is on the shared pool ${vm.status.pool}, so it can fail over to another host of that pool.
         <//>
       <//>
-      <${Card} title="High availability"><${HighAvailability} ha=${vm.status.ha} shared /><//>
+      <${Card} title="High availability" actions=${configure(vm.spec.ha === "restart" ? "Turn off" : "Turn on", HighAvailabilityDialog)}>
+        <${HighAvailability} ha=${vm.status.ha} shared />
+      <//>
     `;
   }
   if (copies === 0) {

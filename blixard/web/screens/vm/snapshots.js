@@ -11,6 +11,7 @@ import {
   Table,
   TextField,
   Time,
+  UserText,
 } from "../../components/index.js";
 import { dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
@@ -128,7 +129,7 @@ export function Snapshots({ vm, row, allows }) {
       sort: ({ name }) => name,
       cell: ({ name, description, message }) => html`
         <strong>${name}</strong>
-        ${description && html`<div class="muted small vm-text">${description}</div>`}
+        ${description && html`<div class="muted small"><${UserText} text=${description} /></div>`}
         ${message && html`<div class="text-danger small vm-text">${message}</div>`}
       `,
     },

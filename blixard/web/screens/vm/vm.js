@@ -2,7 +2,19 @@
 
 import { useCall } from "../../api/hooks.js";
 import { href } from "../../app/router.js";
-import { Button, Card, Empty, Loaded, Loading, Menu, Notice, Page, State, Tabs } from "../../components/index.js";
+import {
+  Button,
+  Card,
+  Empty,
+  Loaded,
+  Loading,
+  Menu,
+  Notice,
+  Page,
+  State,
+  Tabs,
+  UserText,
+} from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { loadStyles } from "../../lib/styles.js";
 import { useNodes, useSynced, useVm } from "../../store/cluster.js";
@@ -27,6 +39,8 @@ await loadStyles(new URL("./vm.css", import.meta.url));
  * @property {(method: Method) => boolean} allows Whether the user may call a method on this VM.
  */
 
+/** How many of the newest audit events are searched for the request that stopped or paused the VM. */
+const EVENTS_SEARCHED = 50;
 const CRUMBS = [{ label: "Virtual machines", href: href("vms") }];
 
 /** @type {{id: string, label: string, view: (props: TabProps) => unknown, needs?: Method}[]} */
@@ -80,16 +94,21 @@ function Actions({ row, allows }) {
 /** @param {TabProps} props */
 function Findings({ vm, row, allows }) {
   const actions = actionsOf(row);
-  return diagnose(vm, useNodes().get(vm.node), row.on_shared_pool).map(({ tone, title, text, remedies = [] }) => {
-    const buttons = remedies
-      .map((name) => actions[name])
-      .filter((action) => offered(action, allows))
-      .map((action) => html`<${ActionButton} action=${action} small />`);
-    if (row.operation && tone === "info") {
-      buttons.push(html`<${Button} small href=${href("operations", row.operation)}>Follow the operation<//>`);
-    }
-    return html`<${Notice} key=${title} tone=${tone} title=${title} actions=${buttons.length > 0 && buttons}>${text}<//>`;
-  });
+  const needsHistory = ["stopped", "paused"].includes(row.state) && allows("VmService/ListVmEvents");
+  const request = needsHistory ? { name: row.name, limit: EVENTS_SEARCHED } : null;
+  const events = useCall("VmService/ListVmEvents", request, { refresh: row }).data?.events ?? [];
+  return diagnose(vm, useNodes().get(vm.node), row.on_shared_pool, events).map(
+    ({ tone, title, text, remedies = [] }) => {
+      const buttons = remedies
+        .map((name) => actions[name])
+        .filter((action) => offered(action, allows))
+        .map((action) => html`<${ActionButton} action=${action} small />`);
+      if (row.operation && tone === "info") {
+        buttons.push(html`<${Button} small href=${href("operations", row.operation)}>Follow the operation<//>`);
+      }
+      return html`<${Notice} key=${title} tone=${tone} title=${title} actions=${buttons.length > 0 && buttons}>${text}<//>`;
+    },
+  );
 }
 
 /** @param {{row: Schema<"VmSummary">, tabId: string}} props */
@@ -117,7 +136,7 @@ function VmPage({ row, tabId }) {
   return html`
     <${Page}
       title=${name}
-      subtitle=${row.description}
+      subtitle=${row.description && html`<${UserText} text=${row.description} />`}
       crumbs=${CRUMBS}
       badge=${html`<${State} value=${row.state} />`}
       actions=${html`<${Actions} row=${row} allows=${allows} />`}

@@ -1,0 +1,98 @@
+// The cloud-init section of the form for a new VM.
+import { useEffect, useState } from "preact/hooks";
+import { useCall } from "../../api/hooks.js";
+import { TYPING_PAUSE_MS } from "../../components/change/use-change.js";
+import { Card, errorText, FieldErrors, Notice, Segmented, TextArea, TextField } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+import { ParsedField } from "./form-fields.js";
+import { parseSshKeys } from "./form-request.js";
+
+const MODES = [
+  { value: "account", label: "User account" },
+  { value: "user-data", label: "User-data" },
+];
+
+/**
+ * Lets the node generate the user-data, so that the equivalent task and command produce the same bytes.
+ * @param {RequestOf<"VmService/BuildUserData"> | null} request
+ */
+function useGeneratedUserData(request) {
+  const key = JSON.stringify(request);
+  const [settledKey, setSettledKey] = useState(key);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettledKey(key), TYPING_PAUSE_MS);
+    return () => clearTimeout(timer);
+  }, [key]);
+  const { data, error } = useCall("VmService/BuildUserData", key === settledKey ? request : null);
+  return { userData: request ? data?.user_data : "", error };
+}
+
+/**
+ * Returns the section, the user-data, and the account for the equivalents. The user-data is undefined while it is
+ * being generated, and if the input is invalid.
+ * @param {string} name The VM's name.
+ */
+export function useFirstBoot(name) {
+  const [mode, setMode] = useState("account");
+  const [user, setUser] = useState("");
+  const [password, setPassword] = useState("");
+  const [keys, setKeys] = useState(/** @type {string[]} */ ([]));
+  const [text, setText] = useState("");
+  const values = { user, password, ssh_keys: keys.join("\n") };
+  const hasAccount = mode === "account" && Object.values(values).some(Boolean);
+  const { userData, error } = useGeneratedUserData(name && hasAccount ? { name, ...values } : null);
+  const accountFields = html`
+    <${FieldErrors.Provider} value=${error}>
+      <div class="form-row">
+        <${TextField} label="User" name="user" placeholder="The image's default user" value=${user} onChange=${setUser} />
+        <${TextField}
+          label="Password"
+          name="password"
+          type="password"
+          autocomplete="new-password"
+          hint="For the console. Only its hash is stored."
+          value=${password}
+          onChange=${setPassword}
+        />
+      </div>
+      <${ParsedField}
+        label="Public keys"
+        name="ssh_keys"
+        rows="2"
+        mono
+        placeholder="ssh-ed25519 AAAA… anna@laptop"
+        hint="One SSH key per line."
+        initial=${values.ssh_keys}
+        parse=${parseSshKeys}
+        invalid="Paste the content of a .pub file. Each line begins with a key type, such as ssh-ed25519."
+        onChange=${setKeys}
+      />
+    <//>
+  `;
+  const textField = html`
+    <${TextArea}
+      label="User-data"
+      name="spec.user_data"
+      rows="8"
+      mono
+      placeholder="#cloud-config"
+      hint="Stored encrypted, and never shown again. The task and the command read it from the file user-data.yaml."
+      value=${text}
+      onChange=${setText}
+    />
+  `;
+  const section = html`
+    <${Card} title="First boot (cloud-init)">
+      <div class="stack" aria-busy=${userData === undefined && !error}>
+        <${Segmented} label="Configure the guest with" hideLabel options=${MODES} value=${mode} onChange=${setMode} />
+        ${mode === "account" ? accountFields : textField}
+      </div>
+    <//>
+  `;
+  return {
+    section,
+    problem: error && html`<${Notice} tone="danger" title="This change would fail">${errorText(error)}<//>`,
+    userData: mode === "account" ? userData : text,
+    account: hasAccount ? { user, ssh_keys: keys, hasPassword: Boolean(password) } : undefined,
+  };
+}
