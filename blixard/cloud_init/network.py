@@ -157,20 +157,25 @@ def with_macs(text: str, macs: Mapping[str, str]) -> str:
     return pattern.sub(lambda match: macs[match[0].lower()], text)
 
 
-def dhcp_config(macs: Sequence[str]) -> str:
+def dhcp_config(macs: Sequence[str], dns_servers: Sequence[str] = ()) -> str:
     """Return a network-config that enables DHCP on every NIC.
 
     By default cloud-init brings up only one NIC. The first NIC keeps the default route, and boot
-    does not wait for the others, because their networks may have no DHCP server.
+    does not wait for the others, because their networks may have no DHCP server. `dns_servers`
+    replace the servers that DHCP offers.
     """
     devices = {}
     for index, mac in enumerate(macs):
         device: dict[str, object] = {"match": {"macaddress": mac}, "dhcp4": True}
+        overrides: dict[str, object] = {"use-dns": False} if dns_servers else {}
         if index:
-            device |= {
-                "dhcp4-overrides": {"route-metric": _ROUTE_METRIC * (index + 1)},
-                "optional": True,
-            }
+            overrides["route-metric"] = _ROUTE_METRIC * (index + 1)
+        if overrides:
+            device["dhcp4-overrides"] = overrides
+        if index:
+            device["optional"] = True
+        elif dns_servers:
+            device["nameservers"] = {"addresses": list(dns_servers)}
         devices[f"card{index}"] = device
     text: str = yaml.safe_dump({"version": 2, "ethernets": devices}, sort_keys=False)
     return text

@@ -212,6 +212,7 @@ class VmSpec(Value, frozen=True):
     network_limit_mbit_per_second: int = 0
     pool: str = ""
     security_groups: tuple[str, ...] = ()
+    dns_servers: tuple[str, ...] = ()
 
     @property
     def allowed_loss_seconds(self) -> int:

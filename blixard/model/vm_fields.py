@@ -20,6 +20,7 @@ from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import (
+    DNS_SERVERS_LEVEL,
     POOLS_LEVEL,
     RATE_LIMITS_LEVEL,
     SECURITY_GROUPS_LEVEL,
@@ -69,6 +70,8 @@ class Kind(StrEnum):
     BYTE_RATE = "byte_rate"  # stored in MiB/s
     BIT_RATE = "bit_rate"  # stored in Mbit/s
     DOCUMENT = "document"  # text with several lines, which the CLI reads from a file
+    NOTES = "notes"  # text that may have several lines, and is given inline
+    IP_ADDRESS = "ip_address"
     HOSTNAME = "hostname"
     IMAGE = "image"
     POOL = "pool"
@@ -185,12 +188,13 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="description",
         type=FieldType.STRING,
-        help="Free-form description of the VM.",
+        help="Free-form description of the VM, which may have several lines.",
         example="front end of the shop",
         change=Change.LIVE,
         default="",
         maximum=1024,
         group=Group.IDENTITY,
+        kind=Kind.NOTES,
         label="Description",
     ),
     Field(
@@ -893,6 +897,23 @@ FIELDS: tuple[Field, ...] = (
             "in O(nics) is on a VLAN trunk."
         ),
         takes_effect="immediately; see [security groups](security-groups.md)",
+    ),
+    Field(
+        name="dns_servers",
+        type=FieldType.NAME_LIST,
+        help=(
+            "IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if "
+            "the VM has network_config."
+        ),
+        example="[192.0.2.53]",
+        change=Change.NEVER,
+        maximum=3,
+        since_level=DNS_SERVERS_LEVEL,
+        group=Group.FIRST_BOOT,
+        kind=Kind.IP_ADDRESS,
+        flag="dns-server",
+        version_added="0.14.0",
+        label="DNS servers",
     ),
 )
 

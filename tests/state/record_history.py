@@ -126,6 +126,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await groups(node)
     await hardware(node)
     await image_streaming(node)
+    await dns_servers(node)
     await schedules(node)
     await drains(node)
     await membership(node)
@@ -580,6 +581,12 @@ async def ended_tokens(node: InProcessNode) -> None:
     ):
         await node.propose(body)
     assert "expired" not in {*node.state.tokens, *node.state.enrolments}
+
+
+async def dns_servers(node: InProcessNode) -> None:
+    """Create a VM with its own DNS servers."""
+    await node.apply("resolves", image="tiny:1", memory_mib=64, dns_servers=("192.0.2.53",))
+    await node.wait("resolves", WaitCondition.DEFINED)
 
 
 async def image_streaming(node: InProcessNode) -> None:

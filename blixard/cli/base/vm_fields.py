@@ -54,6 +54,8 @@ _KIND_ARGUMENTS: dict[Kind, dict[str, Any]] = {
     Kind.BYTE_RATE: {"metavar": "SIZE", "parser": mib_per_second},
     Kind.BIT_RATE: {"metavar": "RATE", "parser": mbit_per_second},
     Kind.DOCUMENT: {"metavar": "FILE", "parser": text_file},
+    Kind.NOTES: {},
+    Kind.IP_ADDRESS: {"metavar": "ADDRESS"},
     Kind.HOSTNAME: {"metavar": "NAME"},
     Kind.IMAGE: {"metavar": "IMAGE", "autocompletion": image_references},
     Kind.POOL: {"metavar": "POOL", "autocompletion": pool_names},

@@ -184,6 +184,8 @@ SECURITY_GROUPS_LEVEL = 18
 """Feature level that adds security groups."""
 AUDIT_OWNERS_LEVEL = 19
 """Feature level from which audit records name the tenant of a network, a pool or an old disk."""
+DNS_SERVERS_LEVEL = 19
+"""Adds the DNS servers of a VM."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from ipaddress import ip_address
 from typing import Any
 
 from blixard.model.audit import CALLER_MAX
@@ -37,6 +38,7 @@ _IPV4 = re.compile(rf"{_OCTET}(\.{_OCTET}){{3}}")
 _TOKEN_ID = re.compile(r"[0-9a-f]{12}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")  # C0, DEL and C1, which terminals act on
 _LINE = r"[^\u0000-\u001f\u007f-\u009f]*"
+_LINES = r"[^\u0000-\u0009\u000b-\u001f\u007f-\u009f]*"
 MAP_VALUE_BYTES = 1024
 _SHOWN_LENGTH_MAX = 60
 _LISTED_FIELDS_MAX = 20
@@ -173,6 +175,18 @@ def _check_lines(field: str, value: str, bytes_max: int) -> None:
     _check_text(field, value, bytes_max, multiline=True)
     if control := _CONTROL.search(value.replace("\n", "")):
         raise invalid(field, f"must not contain control characters like {control[0]!a}")
+
+
+def _check_ip_addresses(values: tuple[str, ...], field: str, limit: int) -> None:
+    if len(values) > limit:
+        raise invalid(field, f"too many addresses ({len(values)}): at most {limit}")
+    for value in values:
+        try:
+            is_valid = "%" not in value and not ip_address(value).is_unspecified
+        except ValueError:
+            is_valid = False
+        if not is_valid:
+            raise invalid(field, f"{shown(value)} is not an IP address such as 192.0.2.53")
 
 
 def _check_integer(row: Field, value: int, field: str) -> None:
@@ -489,7 +503,8 @@ def _field_rule(row: Field) -> Rule:
     if row.type is FieldType.DISK_LIST:
         return Rule(disks, {"maxItems": row.maximum})
     if row.type is FieldType.NAME_LIST:
-        return Rule(partial(_check_groups, limit=row.maximum), {"maxItems": row.maximum})
+        check = _check_ip_addresses if row.kind is Kind.IP_ADDRESS else _check_groups
+        return Rule(partial(check, limit=row.maximum), {"maxItems": row.maximum})
     if row.type is FieldType.PLACEMENT:
         return Rule(placement, {})
     if row.type is FieldType.PROTECT:
@@ -499,6 +514,11 @@ def _field_rule(row: Field) -> Rule:
         return Rule(partial(_check_integer, row), or_empty(limits, 0) if row.minimum else limits)
     if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
         return NO_RULE  # JSON and protobuf decoding already reject other values
+    if row.kind is Kind.NOTES:
+        return Rule(
+            lambda value, field: _check_lines(field, value, row.maximum),
+            {"maxLength": row.maximum, "pattern": f"^{_LINES}$"},
+        )
     if row.kind is Kind.DOCUMENT:
         return Rule(
             lambda value, field: _check_text(field, value, row.maximum, multiline=True),

@@ -108,6 +108,8 @@ def _default_network_config(spec: VmSpec) -> str:
     """Return the default network-config for a VM that has none.
 
     A single interface needs no network-config, because the image and cloud-init bring that
-    interface up automatically.
+    interface up automatically, unless the VM has its own DNS servers.
     """
-    return dhcp_config([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""
+    macs = [nic.mac for nic in spec.nics]
+    is_needed = len(macs) > 1 or (macs and spec.dns_servers)
+    return dhcp_config(macs, spec.dns_servers) if is_needed else ""

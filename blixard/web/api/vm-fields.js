@@ -18,7 +18,7 @@
 /** @type {Record<string, VmField>} */
 export const VM_FIELDS = {
   name: {"name": "name", "type": "string", "kind": "plain", "group": "identity", "option": "name", "flag": "name", "label": "", "unit": "", "changeable": false, "empty": null, "choices": []},
-  description: {"name": "description", "type": "string", "kind": "plain", "group": "identity", "option": "description", "flag": "description", "label": "Description", "unit": "", "changeable": true, "empty": "", "choices": []},
+  description: {"name": "description", "type": "string", "kind": "notes", "group": "identity", "option": "description", "flag": "description", "label": "Description", "unit": "", "changeable": true, "empty": "", "choices": []},
   labels: {"name": "labels", "type": "string_map", "kind": "plain", "group": "identity", "option": "labels", "flag": "labels", "label": "", "unit": "", "changeable": true, "empty": null, "choices": []},
   vcpus: {"name": "vcpus", "type": "integer", "kind": "plain", "group": "cpu_and_memory", "option": "vcpus", "flag": "vcpus", "label": "", "unit": "CPUs", "changeable": true, "empty": 0, "choices": []},
   memory_mib: {"name": "memory_mib", "type": "integer", "kind": "size", "group": "cpu_and_memory", "option": "memory", "flag": "memory", "label": "", "unit": "MiB", "changeable": true, "empty": 0, "choices": []},
@@ -38,6 +38,7 @@ export const VM_FIELDS = {
   hostname: {"name": "hostname", "type": "string", "kind": "hostname", "group": "first_boot", "option": "hostname", "flag": "hostname", "label": "", "unit": "", "changeable": false, "empty": "", "choices": []},
   user_data: {"name": "user_data", "type": "string", "kind": "document", "group": "first_boot", "option": "user_data", "flag": "user-data", "label": "", "unit": "", "changeable": true, "empty": "", "choices": []},
   network_config: {"name": "network_config", "type": "string", "kind": "document", "group": "first_boot", "option": "network_config", "flag": "network-config", "label": "", "unit": "", "changeable": false, "empty": "", "choices": []},
+  dns_servers: {"name": "dns_servers", "type": "name_list", "kind": "ip_address", "group": "first_boot", "option": "dns_servers", "flag": "dns-server", "label": "DNS servers", "unit": "", "changeable": false, "empty": [], "choices": []},
   firmware: {"name": "firmware", "type": "choice", "kind": "plain", "group": "hardware", "option": "firmware", "flag": "firmware", "label": "Firmware", "unit": "", "changeable": true, "empty": "bios", "choices": [{"value": "bios", "label": "BIOS"}, {"value": "uefi", "label": "UEFI"}]},
   graphics: {"name": "graphics", "type": "choice", "kind": "plain", "group": "hardware", "option": "graphics", "flag": "graphics", "label": "Display", "unit": "", "changeable": true, "empty": "none", "choices": [{"value": "none", "label": "None"}, {"value": "vnc", "label": "VNC"}]},
   os: {"name": "os", "type": "choice", "kind": "plain", "group": "hardware", "option": "os", "flag": "os", "label": "", "unit": "", "changeable": true, "empty": "other", "choices": [{"value": "other", "label": "Other"}, {"value": "linux", "label": "Linux"}, {"value": "windows-10", "label": "Windows 10"}, {"value": "windows-11", "label": "Windows 11"}, {"value": "windows-server", "label": "Windows Server"}]},

@@ -40,7 +40,7 @@ HARMLESS = {
     "SECURITY_GROUP": "description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
-    "labels hostname ssh_keys password packages user_data network_config "
+    "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "

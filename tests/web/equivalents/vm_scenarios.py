@@ -69,6 +69,7 @@ def create_case(name: str) -> Case:
         "spec.memory_mib": "0.125",
         "spec.max_memory_mib": "256M",
         "user": "anna",
+        "spec.dns_servers": "192.0.2.53, 2001:db8::53",
         "ssh_keys": SSH_KEY,
         "spec.placement.apart": name,
         "spec.graphics": "vnc",
@@ -79,6 +80,7 @@ def create_case(name: str) -> Case:
     }
     labels = {"note": AWKWARD, "version": "1.10", "enabled": "no"}
     vm = {"state": "running", "node": "n2", "description": NOTES, "labels": labels}
+    vm["dns_servers"] = ["192.0.2.53", "2001:db8::53"]
     steps = [lambda page: page.get_by_label("Image").select_option(index=1)]
     return Case("vm.create", "/create-vm", steps, fields, {f"vm/{name}": vm})
 

@@ -28,6 +28,7 @@ import {
   IoLimitsSection,
   imageReferences,
   PlacementSection,
+  plainRows,
   ResourcesSection,
 } from "./form-sections.js";
 
@@ -77,7 +78,7 @@ function CreateForm({ images, image }) {
       <//>
       <${ResourcesSection} ...${props} images=${images} tenant=${tenant || tenants[0] || "default"} />
       <${IoLimitsSection} ...${props} />
-      ${firstBoot.section}
+      ${firstBoot.section(plainRows(props, "first_boot"))}
       <${PlacementSection} ...${props}>
         ${hosts.length > 1 && html`<${SelectField} label="Host" name="on_node" options=${hosts} value=${node} onChange=${setNode} />`}
       <//>

@@ -81,11 +81,13 @@ export function useFirstBoot(name) {
       onChange=${setText}
     />
   `;
-  const section = html`
+  /** @param {Children} settings The fields that are not part of the user-data. */
+  const section = (settings) => html`
     <${Card} title="First boot (cloud-init)">
       <div class="stack" aria-busy=${userData === undefined && !error}>
         <${Segmented} label="Configure the guest with" hideLabel options=${MODES} value=${mode} onChange=${setMode} />
         ${mode === "account" ? accountFields : textField}
+        ${settings}
       </div>
     <//>
   `;

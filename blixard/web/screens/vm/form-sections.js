@@ -51,15 +51,19 @@ export function choiceField(props, field, label) {
  * @param {SectionProps} props
  * @param {VmField} field
  */
-function plainControl(props, { name, type, group, label, unit, empty }) {
+function plainControl(props, { name, type, kind, group, label, unit, empty }) {
   const bound = { label, ...bind(props, name, empty) };
   if (type === "choice") return choiceField(props, name, label);
   if (type === "boolean") return html`<${Checkbox} ...${bound} />`;
+  if (kind === "notes") {
+    const trim = (/** @type {string} */ text) => text.trim();
+    return html`<${ParsedField} rows="3" initial=${bound.value} parse=${trim} ...${bound} />`;
+  }
   if (type === "string") return html`<${TextField} ...${bound} />`;
   if (type === "name_list") {
     const { value, ...rest } = bound;
     const initial = /** @type {string[]} */ (value).join(", ");
-    return html`<${ParsedField} hint="Separate the names with commas." initial=${initial} parse=${parseList} ...${rest} />`;
+    return html`<${ParsedField} hint="Separate the entries with commas." initial=${initial} parse=${parseList} ...${rest} />`;
   }
   // The API writes an empty number as 0.
   return html`
@@ -78,7 +82,7 @@ function plainControl(props, { name, type, group, label, unit, empty }) {
  * @param {SectionProps} props
  * @param {string[]} groups
  */
-function plainRows(props, ...groups) {
+export function plainRows(props, ...groups) {
   const fields = groups
     .flatMap((group) => Object.values(VM_FIELDS).filter((field) => field.group === group))
     .filter(({ label, changeable }) => label && (changeable || props.isNew));
@@ -220,7 +224,7 @@ export function HardwareSection(props) {
     <${Card} title="Hardware and start">
       <div class="stack">
         ${plainRows(props, "hardware")}
-        ${plainRows(props, "start", "ha", "replication", "first_boot")}
+        ${plainRows(props, "start", "ha", "replication")}
         ${props.children}
       </div>
     <//>

@@ -14,7 +14,7 @@ class ModuleDocFragment:
 options:
   description:
     description:
-      - Free-form description of the VM.
+      - Free-form description of the VM, which may have several lines.
     type: str
   vcpus:
     description:
@@ -148,6 +148,13 @@ options:
         a VM with one interface uses the image's configuration.
       - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
     type: str
+  dns_servers:
+    description:
+      - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM has
+        O(network_config). Cannot be changed later.
+    type: list
+    elements: str
+    version_added: 0.14.0
   firmware:
     description:
       - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the next

@@ -47,10 +47,12 @@ SPEC_FIELDS = {
     'network_rate_limit': 'network_limit_mbit_per_second',
     'pool': 'pool',
     'security_groups': 'security_groups',
+    'dns_servers': 'dns_servers',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
 KINDS = {
+    'description': 'notes',
     'image': 'image',
     'memory': 'size',
     'disk': 'size',
@@ -66,6 +68,7 @@ KINDS = {
     'network_rate_limit': 'bit_rate',
     'pool': 'pool',
     'security_groups': 'security_group',
+    'dns_servers': 'ip_address',
 }
 """Option -> how its value is written, unless the value is plain."""
 

@@ -503,6 +503,7 @@ vm:
       disk_limit_iops: 0
       network_limit_mbit_per_second: 0
       security_groups: []
+      dns_servers: []
     status:
       state: running
       message: ""
