@@ -22,6 +22,7 @@ from blixard.model.vm_fields import (
     Change,
     Field,
     FieldType,
+    Kind,
     required_levels,
 )
 
@@ -118,7 +119,9 @@ def test_choice_labels_name_existing_choices() -> None:
 
 
 def test_a_pattern_applies_to_the_whole_value_in_the_check_and_in_the_schema() -> None:
-    row = msgspec.structs.replace(BY_NAME["description"], pattern="ab|cd", example="ab")
+    row = msgspec.structs.replace(
+        BY_NAME["description"], kind=Kind.PLAIN, pattern="ab|cd", example="ab"
+    )
     rule = validate._field_rule(row)
     for value in ("", "ab", "cd"):
         rule.check(value, "spec.description")

@@ -18,7 +18,9 @@ class VmCalls(Calls):
         self, name: str, *, user: str = "", password: str = "", ssh_keys: str = ""
     ) -> str:
         """Return user-data that sets up a VM's default user. `ssh_keys` has one key per line."""
-        request = r.BuildUserDataRequest(name=name, user=user, password=password, ssh_keys=ssh_keys)
+        request = r.BuildUserDataRequest(
+            salt_source=name, user=user, password=password, ssh_keys=ssh_keys
+        )
         return (await self._unary(request, r.BuildUserDataReply)).user_data
 
     async def create_vm(

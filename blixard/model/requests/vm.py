@@ -181,9 +181,9 @@ class WaitVmReply(Value, frozen=True):
 
 
 class BuildUserDataRequest(Value, frozen=True):
-    """`name` is the VM's name. The other fields configure the image's default user."""
+    """The image's default user. `salt_source`, normally the VM's name, salts the password."""
 
-    name: str = ""
+    salt_source: str = ""
     user: str = ""
     password: str = ""
     ssh_keys: str = ""

@@ -87,7 +87,7 @@ RPCS = (
     Rpc(
         r.BuildUserDataRequest,
         bound(UserDataService, lambda s: s.build_user_data),
-        {**NAME, "ssh_keys": SPEC["user_data"]},
+        {"salt_source": line(255), "ssh_keys": SPEC["user_data"]},
     ),
     Rpc(
         r.CreateVmRequest,

@@ -28,7 +28,7 @@ def _build(request: r.BuildUserDataRequest) -> str:
     try:
         user = first_boot.user_name(request.user)
         keys = public_keys.read(request.ssh_keys) if request.ssh_keys else []
-        hashed = request.password and passwords.hashed(request.password, request.name)
+        hashed = request.password and passwords.hashed(request.password, request.salt_source)
     except first_boot.FirstBootError as error:
         raise invalid("user", str(error)) from None
     except public_keys.PublicKeyError as error:

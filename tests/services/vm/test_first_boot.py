@@ -15,7 +15,7 @@ BUILD = "VmService/BuildUserData"
 
 
 async def test_user_data_has_only_the_hash_of_the_password(node: InProcessNode) -> None:
-    request = r.BuildUserDataRequest(name="web1", user="root", password="correct horse")
+    request = r.BuildUserDataRequest(salt_source="web1", user="root", password="correct horse")
     text = (await node.call(BUILD, request)).user_data
     config = yaml.safe_load(text)
     assert (config["user"], config["disable_root"]) == ({"name": "root"}, False)
@@ -24,12 +24,11 @@ async def test_user_data_has_only_the_hash_of_the_password(node: InProcessNode) 
 
 @pytest.mark.parametrize("field", ["user", "password", "ssh_keys"])
 async def test_an_invalid_value_names_its_field(node: InProcessNode, field: str) -> None:
-    request = r.BuildUserDataRequest(name="web1", **{field: "a\nruncmd: [id]"})
+    request = r.BuildUserDataRequest(salt_source="web1", **{field: "a\nruncmd: [id]"})
     await refused(node.call(BUILD, request), Code.INVALID_ARGUMENT, field)
 
 
 async def test_dns_servers_replace_those_from_dhcp(node: InProcessNode) -> None:
-    await node.upload()
     for wrong in (("dns.example.org",), ("fe80::1%eth0",), ("192.0.2.1",) * 4):
         creation = node.apply(image="tiny:1", dns_servers=wrong)
         await refused(creation, Code.INVALID_ARGUMENT, "spec.dns_servers")

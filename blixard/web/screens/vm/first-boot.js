@@ -40,7 +40,7 @@ export function useFirstBoot(name) {
   const [text, setText] = useState("");
   const values = { user, password, ssh_keys: keys.join("\n") };
   const hasAccount = mode === "account" && Object.values(values).some(Boolean);
-  const { userData, error } = useGeneratedUserData(name && hasAccount ? { name, ...values } : null);
+  const { userData, error } = useGeneratedUserData(name && hasAccount ? { salt_source: name, ...values } : null);
   const accountFields = html`
     <${FieldErrors.Provider} value=${error}>
       <div class="form-row">
