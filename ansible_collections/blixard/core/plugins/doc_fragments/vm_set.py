@@ -104,7 +104,14 @@ options:
           - The complete set of labels. Labels that are not listed are removed. Numbers are converted
             to strings.
         type: dict
-      ssh_keys: &id005
+      user: &id005
+        description:
+          - Name for the image's default user, which gets O(vms[].ssh_keys) and O(vms[].password). If
+            omitted, the image chooses the name, such as C(debian).
+          - The name is part of the user data. See O(vms[].ssh_keys).
+        type: str
+        version_added: 0.14.0
+      ssh_keys: &id006
         description:
           - Public SSH keys to authorize for the image's default user. Each item is the text of one or
             more keys, or the path of a key file on the controller.
@@ -115,19 +122,19 @@ options:
             takes precedence.
         type: list
         elements: str
-      password: &id006
+      password: &id007
         description:
           - Password of the image's default user, in plain text or hashed with C(openssl passwd -6). The
             password is hashed on the controller, and is neither logged nor returned.
           - The password is intended for the console. Whether SSH accepts passwords depends on the image
             and on C(ssh_pwauth) in O(vms[].user_data).
         type: str
-      packages: &id007
+      packages: &id008
         description:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      disks: &id008
+      disks: &id009
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -154,7 +161,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      placement: &id009
+      placement: &id010
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM. Changing the rules does not migrate any VM.
@@ -190,7 +197,7 @@ options:
               - Labels that the node must have.
             type: dict
             default: {}
-      protect: &id010
+      protect: &id011
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -210,18 +217,18 @@ options:
                 interval (RPO).
             type: str
             default: 1m
-      force: &id011
+      force: &id012
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id012
+      stop_timeout: &id013
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id013
+      wait_for: &id014
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -246,11 +253,11 @@ options:
           - updated
           - disks_moved
           - applied
-      wait_for_console: &id014
+      wait_for_console: &id015
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id015
+      node: &id016
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -261,7 +268,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id016
+      clone_of: &id017
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -274,15 +281,15 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id017
+      from_snapshot: &id018
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id018
+      description: &id019
         description:
-          - Free-form description of the VM.
+          - Free-form description of the VM, which may have several lines.
         type: str
-      vcpus: &id019
+      vcpus: &id020
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -290,7 +297,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id020
+      memory: &id021
         description:
           - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -299,14 +306,14 @@ options:
         type: str
         aliases:
           - memory_mib
-      max_vcpus: &id021
+      max_vcpus: &id022
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id022
+      max_memory: &id023
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
@@ -315,14 +322,14 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      image: &id023
+      image: &id024
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
             Cannot be changed later.'
           - Required for a new VM.
         type: str
-      disk: &id024
+      disk: &id025
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -331,13 +338,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id025
+      cdrom: &id026
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. The guest boots from the disc if its root disk is not bootable. A change applies
             to a running guest immediately.'
         type: str
-      image_streaming: &id026
+      image_streaming: &id027
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -350,7 +357,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id027
+      pool: &id028
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -358,7 +365,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id028
+      security_groups: &id029
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -368,21 +375,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id029
+      disk_rate_limit: &id030
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id030
+      disk_iops_limit: &id031
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id031
+      network_rate_limit: &id032
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -390,12 +397,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id032
+      hostname: &id033
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id033
+      user_data: &id034
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -404,7 +411,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id034
+      network_config: &id035
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -412,7 +419,14 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      firmware: &id035
+      dns_servers: &id036
+        description:
+          - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
+            has O(vms[].network_config). Cannot be changed later.
+        type: list
+        elements: str
+        version_added: 0.14.0
+      firmware: &id037
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -421,7 +435,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id036
+      graphics: &id038
         description:
           - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
             Changes take effect at the next start.'
@@ -432,7 +446,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id037
+      os: &id039
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time and Hyper-V features, and windows-11 also gets
@@ -445,7 +459,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id038
+      disk_bus: &id040
         description:
           - 'Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs no driver,
             but volumes can be attached only while the VM is stopped. Changes take effect at the next
@@ -457,7 +471,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id039
+      nic_model: &id041
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -470,7 +484,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id040
+      clock: &id042
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -480,31 +494,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id041
+      tpm: &id043
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id042
+      secure_boot: &id044
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id043
+      hyperv: &id045
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id044
+      drivers: &id046
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      quiesce_replicas: &id045
+      quiesce_replicas: &id047
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -515,7 +529,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id046
+      quiesce_backups: &id048
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -525,7 +539,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id047
+      ha: &id049
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -539,7 +553,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id048
+      max_loss: &id050
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -548,7 +562,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id049
+      on_crash: &id051
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -558,7 +572,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id050
+      autostart: &id052
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -568,13 +582,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id051
+      autostart_order: &id053
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id052
+      autostart_delay: &id054
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -585,52 +599,54 @@ options:
       tenant: *id002
       nics: *id003
       labels: *id004
-      ssh_keys: *id005
-      password: *id006
-      packages: *id007
-      disks: *id008
-      placement: *id009
-      protect: *id010
-      force: *id011
-      stop_timeout: *id012
-      wait_for: *id013
-      wait_for_console: *id014
-      node: *id015
-      clone_of: *id016
-      from_snapshot: *id017
-      description: *id018
-      vcpus: *id019
-      memory: *id020
-      max_vcpus: *id021
-      max_memory: *id022
-      image: *id023
-      disk: *id024
-      cdrom: *id025
-      image_streaming: *id026
-      pool: *id027
-      security_groups: *id028
-      disk_rate_limit: *id029
-      disk_iops_limit: *id030
-      network_rate_limit: *id031
-      hostname: *id032
-      user_data: *id033
-      network_config: *id034
-      firmware: *id035
-      graphics: *id036
-      os: *id037
-      disk_bus: *id038
-      nic_model: *id039
-      clock: *id040
-      tpm: *id041
-      secure_boot: *id042
-      hyperv: *id043
-      drivers: *id044
-      quiesce_replicas: *id045
-      quiesce_backups: *id046
-      ha: *id047
-      max_loss: *id048
-      on_crash: *id049
-      autostart: *id050
-      autostart_order: *id051
-      autostart_delay: *id052
+      user: *id005
+      ssh_keys: *id006
+      password: *id007
+      packages: *id008
+      disks: *id009
+      placement: *id010
+      protect: *id011
+      force: *id012
+      stop_timeout: *id013
+      wait_for: *id014
+      wait_for_console: *id015
+      node: *id016
+      clone_of: *id017
+      from_snapshot: *id018
+      description: *id019
+      vcpus: *id020
+      memory: *id021
+      max_vcpus: *id022
+      max_memory: *id023
+      image: *id024
+      disk: *id025
+      cdrom: *id026
+      image_streaming: *id027
+      pool: *id028
+      security_groups: *id029
+      disk_rate_limit: *id030
+      disk_iops_limit: *id031
+      network_rate_limit: *id032
+      hostname: *id033
+      user_data: *id034
+      network_config: *id035
+      dns_servers: *id036
+      firmware: *id037
+      graphics: *id038
+      os: *id039
+      disk_bus: *id040
+      nic_model: *id041
+      clock: *id042
+      tpm: *id043
+      secure_boot: *id044
+      hyperv: *id045
+      drivers: *id046
+      quiesce_replicas: *id047
+      quiesce_backups: *id048
+      ha: *id049
+      max_loss: *id050
+      on_crash: *id051
+      autostart: *id052
+      autostart_order: *id053
+      autostart_delay: *id054
 """
