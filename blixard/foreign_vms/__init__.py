@@ -1,8 +1,8 @@
 """Reads VM descriptions from other hypervisors and converts them to a VM spec. No I/O.
 
 In this package, a "machine" is a VM of another hypervisor, and a "description" is the file that
-defines it. The supported formats are OVF (VMware, VirtualBox), Proxmox VE configurations and
-libvirt domain XML. Start with `blixard.foreign_vms.machine` (the data model) and
+defines it. The supported formats are OVF (VMware, VirtualBox, oVirt), Proxmox VE configurations
+and libvirt domain XML. Start with `blixard.foreign_vms.machine` (the data model) and
 `blixard.foreign_vms.detect` (the entry point).
 
 An import proceeds as follows:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from itertools import compress
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
@@ -17,13 +18,23 @@ from blixard.model import hardware
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import DiskBus, NicModel
+from blixard.model.replicated.commands import FEATURE_LEVEL, GUEST_IDENTITY_LEVEL, VOLUME_BUS_LEVEL
 from blixard.model.syntax import validate
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
 EXPLICIT_FIELDS = frozenset(
-    {"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS}
+    {
+        "vcpus",
+        "memory_mib",
+        "nics",
+        "disks",
+        "firmware",
+        "graphics",
+        "generation_id",
+        *hardware.FIELDS,
+    }
 )
 """Fields that the import always sets, even to an empty value.
 
@@ -51,10 +62,13 @@ def name_for(machine: Machine) -> str:
     return name
 
 
-def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
+def spec_for(
+    machine: Machine, name: str, used_macs: Container[str], level: int = FEATURE_LEVEL
+) -> VmSpec:
     """Return the VM's spec, with no image set. All disks except the boot disk become volumes.
 
     :param used_macs: the MAC addresses that other VMs already use.
+    :param level: the cluster's feature level. Settings of later levels are omitted.
     """
     # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Importing
     # the NIC as connected would be unsafe: the VM may be a standby copy that was disconnected to
@@ -66,7 +80,7 @@ def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
     macs = [_mac(foreign_nic) for foreign_nic in connected_nics]
     # Fall back to SATA and e1000, for which every OS has drivers.
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
-    return VmSpec(
+    spec = VmSpec(
         name=name,
         description=_description_line(machine.description),
         vcpus=machine.vcpus,
@@ -80,7 +94,7 @@ def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
             for position, mac in enumerate(macs)
         ),
         disks=tuple(
-            _volume_spec(part, f"disk{position}-{name}", bus)
+            _volume_spec(part, f"disk{position}-{name}", bus, level)
             for position, part in enumerate(machine.disks[1:], 2)
         ),
         firmware=machine.firmware,
@@ -93,13 +107,24 @@ def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
         secure_boot=machine.secure_boot,
         hyperv=machine.hyperv,
     )
+    if level < GUEST_IDENTITY_LEVEL:
+        return spec
+    return replace(
+        spec,
+        generation_id=_needs_generation_id(machine),
+        smbios_uuid=machine.smbios_uuid,
+        smbios_serial=_serial(machine),
+    )
 
 
 def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
     """Return the spec with `overrides` applied.
 
-    Overriding `vcpus` or `memory_mib` also clears the imported maximum of that field.
+    Overriding `vcpus` or `memory_mib` also clears the imported maximum of that field. Overriding
+    `disk_bus` puts all disks on that bus.
     """
+    if "disk_bus" in overrides:
+        spec = replace(spec, disks=tuple(replace(disk, bus=UNSET) for disk in spec.disks))
     maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in overrides}
     return replace(spec, **{**maximums, **overrides})
 
@@ -149,6 +174,7 @@ def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, 
     """
     return (
         *_boot_differences(machine, spec, state),
+        *_identity_differences(machine, spec),
         *_disk_differences(machine, spec),
         *_nic_differences(machine, spec),
         *_setting_differences(machine, spec),
@@ -186,13 +212,28 @@ def _mac(nic: ForeignNic) -> str:
     return mac
 
 
-def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
+def _needs_generation_id(machine: Machine) -> bool:
+    return machine.has_generation_id or machine.hyperv or machine.os.startswith("windows")
+
+
+def _serial(machine: Machine) -> str:
+    """Return the SMBIOS serial number, or '' if it is not valid in Blixard."""
+    try:
+        validate.SPEC["smbios_serial"].check(machine.smbios_serial, "smbios_serial")
+    except BlixardError:
+        return ""
+    return machine.smbios_serial
+
+
+def _volume_spec(part: MachineFile, name: str, root_bus: DiskBus, level: int) -> DiskSpec:
+    bus = _BUSES.get(part.bus, root_bus) if level >= VOLUME_BUS_LEVEL else root_bus
     return DiskSpec(
         # The disk number is at the start of `name`, because a guest sees only the first 20
         # characters of a volume's name.
         volume=name[:_NAME_MAX].rstrip("-"),
         size_mib=max(1, -(-part.size_bytes // MIB)),
         read_only=part.read_only and bus is not DiskBus.SATA,
+        bus=UNSET if bus is root_bus else bus,
     )
 
 
@@ -210,8 +251,17 @@ def _boot_differences(machine: Machine, spec: VmSpec, state: BootState) -> Itera
             "the UEFI variables are reset and have no boot entries: the firmware starts Windows "
             "or EFI/BOOT/BOOTX64.EFI, and offers a menu on the display for other boot loaders"
         )
-    if machine.hyperv:
+
+
+def _identity_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
+    if machine.smbios_uuid and spec.smbios_uuid != machine.smbios_uuid:
+        yield f"the SMBIOS UUID {machine.smbios_uuid} is not imported"
+    if machine.hyperv and not spec.smbios_uuid:
         yield "the VM has a new UUID: Windows may ask to be activated again"
+    if machine.smbios_serial and spec.smbios_serial != machine.smbios_serial:
+        yield "the SMBIOS serial number is not imported"
+    if _needs_generation_id(machine) and not spec.generation_id:
+        yield "the VM has no generation ID, so the guest cannot detect a rollback of its disks"
 
 
 def _disk_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
@@ -223,9 +273,10 @@ def _disk_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
         )
     if root.read_only:
         yield f"disk {root.label} was read-only, but is writable as the root disk"
-    for part in machine.disks:
-        if part.bus != spec.disk_bus:
-            yield f"disk {part.label} is on bus {spec.disk_bus} instead of {part.bus}"
+    buses = (spec.disk_bus, *(disk.bus or spec.disk_bus for disk in spec.disks))
+    for part, bus in zip(machine.disks, buses, strict=False):
+        if part.bus != bus:
+            yield f"disk {part.label} is on bus {bus} instead of {part.bus}"
     for part, disk in zip(machine.disks[1:], spec.disks, strict=False):
         writable = ", which is writable" if part.read_only and not disk.read_only else ""
         yield f"disk {part.label} becomes volume {disk.volume}{writable}"

@@ -10,10 +10,12 @@ from blixard.foreign_vms.machine import (
     TPM_VERSION_DIFFERENCE,
     disc_not_imported,
     not_imported,
+    parse_uuid,
     sanitize,
 )
 from blixard.foreign_vms.text import attribute
 from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
+from blixard.model.hardware import QEMU_GENERATION_ID, QEMU_SMBIOS_UUID
 
 _UNSUPPORTED_DEVICES = {
     "sound": "the sound card",
@@ -49,6 +51,10 @@ _DOMAIN = Vocabulary({
     **dict.fromkeys(("name", "title", "description", "metadata", "features", "devices"), ""),
     **dict.fromkeys(("cputune", "numatune", "commandline", "resource"), ANYTHING),
     "metadata/libosinfo": ANYTHING,
+    **dict.fromkeys(("uuid", "hwuuid", "genid", "sysinfo/system"), ""),
+    "sysinfo": "type=smbios",
+    "sysinfo/system/entry": "name=uuid|serial",
+    "os/smbios": "mode=sysinfo",
     "memory": "unit",
     "currentMemory": "unit",
     "vcpu": "current placement=static",
@@ -143,7 +149,7 @@ def differences(
         yield f"{not_imported('the kernel for direct kernel boot')}: the disk needs a boot loader"
     if root.find("cputune") is not None or root.find("numatune") is not None:
         yield not_imported("CPU and NUMA tuning")
-    if root.find("commandline") is not None:
+    if not all(map(_is_identity_argument, root.iterfind("commandline/*"))):
         yield not_imported("the custom QEMU command line")
     if len(root.findall("devices/serial")) > 1:
         yield "only the first serial port is imported"
@@ -156,6 +162,12 @@ def differences(
             _INTERFACE.unrecognized(interface), f"interface {position}"
         )
     yield from settings_not_imported(_DOMAIN.unrecognized(root))
+
+
+def _is_identity_argument(argument: Element) -> bool:
+    value = argument.get("value", "")
+    uuid = value.removeprefix(QEMU_SMBIOS_UUID).removeprefix(QEMU_GENERATION_ID)
+    return value in {"-smbios", "-device"} or bool(parse_uuid(uuid))
 
 
 def _device_differences(root: Element) -> Iterator[str]:

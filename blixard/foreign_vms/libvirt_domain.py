@@ -17,10 +17,11 @@ from blixard.foreign_vms.machine import (
     description_error,
     limit_differences,
     parse_number,
+    parse_uuid,
     sanitize,
 )
-from blixard.foreign_vms.text import attribute
-from blixard.model.hardware import GuestClock, GuestOs
+from blixard.foreign_vms.text import attribute, text_at
+from blixard.model.hardware import QEMU_GENERATION_ID, QEMU_SMBIOS_UUID, GuestClock, GuestOs
 from blixard.model.vm import Firmware
 
 TPM_STATE = "tpm2-00.permall"
@@ -105,7 +106,26 @@ def read(root: Element) -> Machine:
         variables=_nvram_file(root) if uefi else None,
         tpm_state=MachineFile("tpm", TPM_STATE, "raw") if has_emulated_tpm else None,
         differences=limit_differences(differences(root, disks, interfaces)),
+        has_generation_id=root.find("genid") is not None
+        or bool(_qemu_uuid(root, QEMU_GENERATION_ID)),
+        smbios_uuid=_qemu_uuid(root, QEMU_SMBIOS_UUID)
+        or parse_uuid(text_at(root, "hwuuid") or text_at(root, "uuid")),
+        smbios_serial=_serial(root),
     )
+
+
+def _qemu_uuid(root: Element, prefix: str) -> str:
+    """Return a UUID that the domain passes as a QEMU argument, as Blixard's own domains do."""
+    for argument in root.iterfind("commandline/arg"):
+        if (value := argument.get("value", "")).startswith(prefix):
+            return parse_uuid(value.removeprefix(prefix))
+    return ""
+
+
+def _serial(root: Element) -> str:
+    if attribute(root, "os/smbios", "mode") != "sysinfo":
+        return ""  # libvirt ignores <sysinfo>
+    return text_at(root, "sysinfo/system/entry[@name='serial']")
 
 
 def memory_mib(root: Element) -> int:

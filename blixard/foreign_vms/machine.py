@@ -7,6 +7,7 @@ Proxmox configuration or libvirt domain XML) into a `Machine`.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from uuid import UUID
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, invalid
@@ -102,6 +103,9 @@ class Machine(Value, frozen=True):
     variables: MachineFile | None = None
     tpm_state: MachineFile | None = None
     differences: tuple[str, ...] = ()
+    has_generation_id: bool = False
+    smbios_uuid: str = ""
+    smbios_serial: str = ""
 
     @property
     def parts(self) -> tuple[MachineFile, ...]:
@@ -167,6 +171,24 @@ def parse_number(text: str, label: str) -> int:
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):
         raise description_error(f"{label} is '{sanitize(text)}', but must be a whole number")
     return int(digits)
+
+
+def parse_uuid(text: str) -> str:
+    """Return a UUID in canonical form; '' for other text and for the nil UUID."""
+    try:
+        uuid = UUID("".join(text.split()))
+    except ValueError:
+        return ""
+    return str(uuid) if uuid.int else ""
+
+
+def uuid_from_smbios_bytes(text: str) -> str:
+    """Like `parse_uuid`, for digits that are in the byte order of the guest's SMBIOS table.
+
+    QEMU writes the first three fields of a UUID to that table in little-endian order.
+    """
+    uuid = parse_uuid(text)
+    return uuid and str(UUID(bytes_le=UUID(uuid).bytes))
 
 
 def description_error(problem: str) -> BlixardError:

@@ -1,12 +1,16 @@
-"""Reads a VM in the Open Virtualization Format, as VMware and VirtualBox export it."""
+"""Reads a VM in the Open Virtualization Format, as VMware, VirtualBox and oVirt export it."""
 
 from __future__ import annotations
 
 import re
 from itertools import chain
 from urllib.parse import unquote
+from uuid import UUID
 from xml.etree.ElementTree import Element
 
+from msgspec.structs import replace
+
+from blixard.foreign_vms import ovirt
 from blixard.foreign_vms.machine import (
     ForeignNic,
     Machine,
@@ -15,6 +19,7 @@ from blixard.foreign_vms.machine import (
     description_error,
     limit_differences,
     sanitize,
+    uuid_from_smbios_bytes,
 )
 from blixard.foreign_vms.ovf_differences import differences
 from blixard.foreign_vms.ovf_envelope import (
@@ -59,6 +64,8 @@ def read(root: Element) -> Machine:
         if not is_legacy:
             raise
         remedy = "the file is OVF 0.9: export the VM again as OVF 1.0 or later"
+        if ovirt.is_export(root):
+            remedy = "the file is from an oVirt storage domain: use Export as OVA in oVirt"
         raise invalid(error.field, f"{error.message} ({remedy})") from error
 
 
@@ -76,7 +83,8 @@ def _read_machine(envelope: Envelope) -> Machine:
     unit = _bytes_per_unit(text_at(memory, "AllocationUnits") or "MB")
     disks, guessed = _read_disks(envelope, disk_items)
     nic_items.sort(key=lambda item: _address(item, "AddressOnParent"))
-    return Machine(
+    vmware_uuid = uuid_from_smbios_bytes(config.get("uuid.bios", ""))
+    machine = Machine(
         is_ovf=True,
         name=text_at(system, "Name") or system.get("id", ""),
         description=text_at(system, "AnnotationSection/Annotation"),
@@ -93,8 +101,20 @@ def _read_machine(envelope: Envelope) -> Machine:
         disks=disks,
         root_disk_guessed=guessed,
         cards=virtualbox.complete_nics([_read_nic(item) for item in nic_items]),
-        differences=limit_differences(chain(differences(envelope), virtualbox.differences())),
+        smbios_uuid=vmware_uuid or virtualbox.smbios_uuid(),
+        smbios_serial=vmware_uuid and _vmware_serial(vmware_uuid),
     )
+    if ovirt.is_export(envelope.root):
+        machine = ovirt.complete(envelope, machine)
+        ovirt.remove_recognized(envelope)
+    found = chain(machine.differences, differences(envelope), virtualbox.differences())
+    return replace(machine, differences=limit_differences(found))
+
+
+def _vmware_serial(smbios_uuid: str) -> str:
+    """Return the serial number that VMware derives from a guest's UUID."""
+    raw = UUID(smbios_uuid).bytes_le
+    return f"VMware-{raw[:8].hex(' ')}-{raw[8:].hex(' ')}"
 
 
 def _required_item(envelope: Envelope, kind: str, label: str) -> Element:

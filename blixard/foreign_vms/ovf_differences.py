@@ -33,7 +33,7 @@ _DEVICE_NAMES = {
 }
 _KNOWN_CONFIG_KEYS = frozenset({
     "firmware", "bootoptions.efisecurebootenabled", "uefi.secureboot.enabled", "vtpm.present",
-    "bios.hddorder",
+    "bios.hddorder", "uuid.bios",
 })  # fmt: skip
 _KNOWN_ITEM_CONFIG_KEYS = frozenset({"slotinfo.pcislotnumber", "connectable.startconnected"})
 
@@ -149,6 +149,6 @@ def _unknown_config_keys(entries: list[Element], known: frozenset[str]) -> Itera
 
 
 def _item_name(item: Element) -> str:
-    names = (text_at(item, tag) for tag in ("ElementName", "Caption", "Description"))
+    names = (text_at(item, tag) for tag in ("ElementName", "Caption", "Description", "Device"))
     unnamed = f"item {text_at(item, 'InstanceID')} of type {text_at(item, 'ResourceType')}"
     return sanitize(next(filter(None, names), unnamed))

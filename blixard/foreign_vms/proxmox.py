@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from urllib.parse import unquote
 
@@ -18,6 +19,7 @@ from blixard.foreign_vms.machine import (
     limit_differences,
     not_imported,
     parse_number,
+    parse_uuid,
     sanitize,
 )
 from blixard.foreign_vms.unrecognized import settings_not_imported
@@ -48,7 +50,7 @@ _UNSUPPORTED_SETTINGS = {
 }
 _RECOGNIZED = frozenset({
     "agent", "arch", "bootdisk", "cores", "description", "digest", "meta", "name", "parent",
-    "scsihw", "sockets", "tags", "vcpus",
+    "scsihw", "sockets", "tags", "vcpus", "vmgenid",
 })  # fmt: skip
 """Settings that are imported, or that are only Proxmox's bookkeeping."""
 _FALSE_VALUES = {"0", "no", "off", "false"}
@@ -75,6 +77,7 @@ _OPTIONS = {
     "efidisk0": (*_VOLUME_OPTIONS, "efitype", "pre-enrolled-keys"),
     "machine": ("type",),
     "memory": ("current",),
+    "smbios1": ("uuid", "serial", "base64"),
     "tpmstate0": (*_VOLUME_OPTIONS, "version"),
     "vga": ("type",),
 }
@@ -103,6 +106,7 @@ def read(text: str) -> Machine:
     vcpus = _number(settings, "vcpus") if "vcpus" in settings else max_vcpus
     memory = _parse_options(settings.get("memory", "512"), "current").get("current", "")
     screen = _parse_options(settings.get("vga", "std"), "type").get("type", "std")
+    smbios = _parse_options(settings.get("smbios1", ""), "uuid")
     return Machine(
         name=settings.get("name", ""),
         description=unquote(notes or settings.get("description", "")),
@@ -123,7 +127,20 @@ def read(text: str) -> Machine:
         variables=_read_file(settings, "efidisk0") if uefi and "efidisk0" in settings else None,
         tpm_state=_read_file(settings, "tpmstate0") if _has_tpm_2(settings) else None,
         differences=limit_differences(_differences(settings, sections)),
+        has_generation_id=settings.get("vmgenid", "0") != "0",
+        smbios_uuid=parse_uuid(smbios.get("uuid", "")),
+        smbios_serial=_serial(smbios),
     )
+
+
+def _serial(smbios: Settings) -> str:
+    serial = smbios.get("serial", "")
+    if not _is_true(smbios.get("base64")):
+        return serial
+    # Proxmox ignores characters outside the alphabet, and does not require padding.
+    digits = re.sub(r"[^A-Za-z0-9+/]", "", serial)
+    complete = digits[:-1] if len(digits) % 4 == 1 else digits
+    return b64decode(complete + "==").decode(errors="replace")
 
 
 def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:

@@ -10,7 +10,13 @@ from xml.etree.ElementTree import Element
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms.machine import TPM_VERSION_DIFFERENCE, ForeignNic, parse_number
+from blixard.foreign_vms.machine import (
+    TPM_VERSION_DIFFERENCE,
+    ForeignNic,
+    parse_number,
+    parse_uuid,
+    uuid_from_smbios_bytes,
+)
 from blixard.foreign_vms.text import attribute
 from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 from blixard.model.hardware import GuestClock
@@ -18,9 +24,9 @@ from blixard.model.hardware import GuestClock
 _ADAPTER = "Hardware/Network/Adapter"
 _ATTACHMENTS = ("BridgedInterface", "HostOnlyInterface", "InternalNetwork", "NATNetwork")
 _MACHINE = Vocabulary({
-    "": "required version name OSType snapshotFolder lastStateChange",
+    "": "required version uuid name OSType snapshotFolder lastStateChange",
     **dict.fromkeys(("Info", "Description", "MediaRegistry", "StorageControllers"), ANYTHING),
-    "Hardware": "version",
+    "Hardware": "version uuid",
     "Hardware/CPU": "count",
     "Hardware/Firmware": "type",
     "Hardware/GuestProperties": ANYTHING,
@@ -52,6 +58,13 @@ class VirtualBoxSettings:
         """Return whether the real-time clock shows UTC or local time."""
         value = attribute(self._machine, ".//RTC", "localOrUTC").lower()
         return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(value, default)
+
+    def smbios_uuid(self) -> str:
+        """Return the system UUID that the guest sees, or ''."""
+        text = attribute(self._machine, "Hardware", "uuid") or self._machine.get("uuid", "")
+        if attribute(self._machine, ".//SmbiosUuidLittleEndian", "enabled") == "true":
+            return parse_uuid(text)
+        return uuid_from_smbios_bytes(text)
 
     def complete_nics(self, nics: Sequence[ForeignNic]) -> tuple[ForeignNic, ...]:
         """Return the NICs with MACs and link states added.

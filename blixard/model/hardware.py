@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+# The prefixes of the QEMU arguments with which a domain definition sets the guest's UUIDs.
+QEMU_SMBIOS_UUID = "type=1,uuid="
+QEMU_GENERATION_ID = "vmgenid,guid="
+
 
 class GuestOs(StrEnum):
     """The guest operating system, which selects the default hardware of a new VM."""
@@ -16,7 +20,7 @@ class GuestOs(StrEnum):
 
 
 class DiskBus(StrEnum):
-    """The bus to which the root disk and the volumes are attached."""
+    """The bus to which a disk is attached."""
 
     VIRTIO = "virtio"
     SATA = "sata"  # AHCI: supported by every OS, but has no hotplug

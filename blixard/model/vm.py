@@ -149,12 +149,13 @@ class DiskSpec(Value, frozen=True):
     """A volume to attach, by name.
 
     `size_mib` 0 leaves the volume's size unchanged. A larger size grows the volume, or creates it
-    if it does not exist.
+    if it does not exist. `bus` is UNSET for a volume on the VM's `disk_bus`.
     """
 
     volume: str = ""
     size_mib: int = 0
     read_only: bool = False
+    bus: DiskBus | UnsetType = UNSET
 
 
 class Autostart(StrEnum):
@@ -213,6 +214,10 @@ class VmSpec(Value, frozen=True):
     pool: str = ""
     security_groups: tuple[str, ...] = ()
     dns_servers: tuple[str, ...] = ()
+    generation_id: bool = False
+    smbios_uuid: str = ""
+    smbios_serial: str = ""
+    secure_boot_2023: bool = False
 
     @property
     def allowed_loss_seconds(self) -> int:

@@ -21,10 +21,12 @@ from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import (
     DNS_SERVERS_LEVEL,
+    GUEST_IDENTITY_LEVEL,
     POOLS_LEVEL,
     RATE_LIMITS_LEVEL,
     SECURITY_GROUPS_LEVEL,
     STREAMING_LEVEL,
+    VOLUME_BUS_LEVEL,
 )
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
@@ -441,8 +443,8 @@ FIELDS: tuple[Field, ...] = (
         redefines=True,
         group=Group.STORAGE,
         takes_effect=(
-            "immediately, but `read_only` at the next start. Cannot change while the VM has "
-            "snapshots. On SATA, only while the VM is off"
+            "immediately, but `read_only` and `bus` at the next start. Cannot change while the VM "
+            "has snapshots. On SATA, only while the VM is off"
         ),
     ),
     Field(
@@ -543,9 +545,9 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.CHOICE,
         help=(
             "Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 "
-            "CPUs, 4 GiB, UEFI, a display, SATA, e1000e, local time and Hyper-V features, and "
-            "windows-11 also gets a TPM and secure boot. Changing this field later does not "
-            "change other fields."
+            "CPUs, 4 GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a "
+            "generation ID, and windows-11 also gets a TPM and secure boot. Changing this field "
+            "later does not change other fields."
         ),
         example="windows-11",
         change=Change.LIVE,
@@ -566,8 +568,9 @@ FIELDS: tuple[Field, ...] = (
         name="disk_bus",
         type=FieldType.CHOICE,
         help=(
-            "Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs "
-            "no driver, but volumes can be attached only while the VM is stopped."
+            "Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or "
+            "sata. sata needs no driver, but its volumes can be attached only "
+            "while the VM is stopped."
         ),
         example="sata",
         change=Change.REBOOT,
@@ -915,6 +918,70 @@ FIELDS: tuple[Field, ...] = (
         version_added="0.14.0",
         label="DNS servers",
     ),
+    Field(
+        name="generation_id",
+        type=FieldType.BOOLEAN,
+        help=(
+            "Give the guest a VM generation ID, which changes at each snapshot revert, restore, "
+            "clone and failover to a replica. A Windows domain controller needs it to detect a "
+            "rollback."
+        ),
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        since_level=GUEST_IDENTITY_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.14.0",
+        module_notes="O(os) can select another default.",
+        label="Generation ID",
+    ),
+    Field(
+        name="smbios_uuid",
+        type=FieldType.STRING,
+        help=(
+            "System UUID that the guest sees, on which licences can depend. If empty, the guest "
+            "sees the VM's UUID. A clone does not inherit it."
+        ),
+        example="6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c31",
+        change=Change.REBOOT,
+        default="",
+        maximum=36,
+        since_level=GUEST_IDENTITY_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.14.0",
+        pattern="[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}",
+        label="SMBIOS UUID",
+    ),
+    Field(
+        name="smbios_serial",
+        type=FieldType.STRING,
+        help="System serial number that the guest sees, in ASCII. A clone does not inherit it.",
+        example="SN-2041",
+        change=Change.REBOOT,
+        default="",
+        maximum=255,
+        since_level=GUEST_IDENTITY_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.14.0",
+        pattern="[ -~]+",
+        label="SMBIOS serial number",
+    ),
+    Field(
+        name="secure_boot_2023",
+        type=FieldType.BOOLEAN,
+        help=(
+            "Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next "
+            "start. Suspend BitLocker first, or it asks for its recovery key. New variables "
+            "always get these certificates."
+        ),
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        since_level=GUEST_IDENTITY_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.14.0",
+        label="Add 2023 certificates",
+    ),
 )
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
@@ -937,7 +1004,11 @@ CITED_BY_NAME = tuple(field for field in SETTINGS if "_" in field.name or field.
 def required_levels(spec: VmSpec) -> list[tuple[str, int]]:
     """Return (field path, feature level) for each field in use that older nodes do not know."""
     used = differing(_EMPTY_SPEC, spec)
-    return [(f"spec.{field.name}", field.since_level) for field in used if field.since_level > 1]
+    levels = [(f"spec.{field.name}", field.since_level) for field in used if field.since_level > 1]
+    for position, disk in enumerate(spec.disks):
+        if disk.bus:
+            levels.append((f"spec.disks[{position}].bus", VOLUME_BUS_LEVEL))
+    return levels
 
 
 def differing(old: VmSpec, new: VmSpec) -> list[Field]:
@@ -955,7 +1026,7 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.LIVE
     if field.name == "memory_mib" and new.memory_mib <= old.max_memory_mib and new.max_memory_mib:
         return Change.LIVE
-    if field.name == "disks" and _has_read_only_change(old, new):
+    if field.name == "disks" and _has_attachment_change(old, new):
         return Change.REBOOT
     if field.name == "drivers" and not old.drivers:
         return Change.REBOOT  # the guest has no second drive yet
@@ -969,11 +1040,11 @@ def redefines(field: Field, old: VmSpec, new: VmSpec) -> bool:
     return field.redefines or change_of(field, old, new) is Change.REBOOT
 
 
-def _defined_disks(spec: VmSpec) -> list[tuple[str, bool]]:
-    return [(disk.volume, disk.read_only) for disk in spec.disks]
+def _defined_disks(spec: VmSpec) -> list[tuple[str, tuple[bool, DiskBus]]]:
+    return [(disk.volume, (disk.read_only, disk.bus or spec.disk_bus)) for disk in spec.disks]
 
 
-def _has_read_only_change(old: VmSpec, new: VmSpec) -> bool:
-    """Return whether an attached disk's read-only flag changes, which needs a restart."""
-    before = {disk.volume: disk.read_only for disk in old.disks}
-    return any(before.get(disk.volume, disk.read_only) != disk.read_only for disk in new.disks)
+def _has_attachment_change(old: VmSpec, new: VmSpec) -> bool:
+    """Return whether an attached disk's read-only flag or bus changes, which needs a restart."""
+    before = dict(_defined_disks(old))
+    return any(before.get(volume, after) != after for volume, after in _defined_disks(new))

@@ -137,10 +137,11 @@ def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _
         return _FieldConverter(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
-    if UnsetType in typing.get_args(hint):  # a tuple that is UNSET when empty
-        inner = _field_converter(proto_field, hint.__args__[0], ())
+    if UnsetType in typing.get_args(hint):  # a tuple or an enum that is UNSET when empty
+        empty = () if typing.get_origin(hint.__args__[0]) is tuple else None
+        inner = _field_converter(proto_field, hint.__args__[0], empty)
         return _FieldConverter(
-            name, lambda m, v: inner.put(m, v or ()), lambda m: inner.get(m) or UNSET
+            name, lambda m, v: inner.put(m, v or empty), lambda m: inner.get(m) or UNSET
         )
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)

@@ -52,7 +52,7 @@ from blixard.state.pools import failover as shared
 from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, detached_volumes, permits
+from blixard.state.vm import addresses, detached_volumes, generation_id, permits
 from blixard.state.vm.handover import with_old_disk_marked
 
 RuleResult = tuple[ClusterState, str]
@@ -304,6 +304,8 @@ def transfer_to_replica(
         reason = f"VM {vm.name} failed over to node {replica.node}"
     state = fence_old_node(state, vm, names, reason)
     new = record_after_failover(state, state.vms[vm.uuid], replica, power)
+    if not vm.location.is_shared:  # Shared disks lose no acknowledged write.
+        new = generation_id.renewed(state, new)
     for volume in [state.volumes[name] for name in names]:
         location = _location_after_failover(volume.location, is_shared=vm.location.is_shared)
         pool = volume.pool if vm.location.is_shared else UNSET

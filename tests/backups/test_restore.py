@@ -80,6 +80,22 @@ async def test_backup_is_restored_as_a_copy(node: InProcessNode) -> None:
     assert user_data(node, "web2") == SECRET
 
 
+async def test_each_restore_gets_a_new_generation_id(node: InProcessNode) -> None:
+    await node.apply(smbios_serial="SN-1")
+    await back_up(node)
+    await node.apply(generation_id=True)
+    await stop(node)
+    seen = {node.vm("web1").generation_uuid}
+    for _ in range(2):
+        await restore(node, replace=True)
+        await node.wait("web1", W.STOPPED)
+        seen.add(node.vm("web1").generation_uuid)
+    assert len(seen) == 3
+    assert node.vm("web1").spec.generation_id, "although the backup is older than the device"
+    await restore(node, new_name="web2")
+    assert [node.vm(name).spec.smbios_serial for name in ("web1", "web2")] == ["SN-1", ""]
+
+
 async def test_backup_is_restored_in_place(node: InProcessNode) -> None:
     await back_up(node)
     backed_up, original, old_file = disks(node), node.vm("web1"), volume(node, "data")

@@ -45,6 +45,8 @@ def test_proxmox_configuration_is_parsed() -> None:
         clock=GuestClock.LOCAL,
         tpm=True,
         hyperv=True,
+        generation_id=True,
+        smbios_uuid="0b9f6f0e-5d0b-4c57-9d0e-0d6b1f0c7a11",
     )
     assert [(part.label, part.file_name, part.format) for part in machine.parts] == [
         ("efidisk0", "vm-104-disk-0.qcow2", "qcow2"),

@@ -26,7 +26,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
-from blixard.model.hardware import GuestOs
+from blixard.model.hardware import DiskBus, GuestOs
 from blixard.model.image import ImageRules, ImageStreaming, Placing, SourceFile
 from blixard.model.network import NetworkSpec
 from blixard.model.operation import (
@@ -127,6 +127,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await hardware(node)
     await image_streaming(node)
     await dns_servers(node)
+    await guest_identity(node)
     await schedules(node)
     await drains(node)
     await membership(node)
@@ -609,6 +610,25 @@ async def image_streaming(node: InProcessNode) -> None:
         await node.propose(RecordBootTrace(trace=BootTrace(sha256=sha256, runs=runs)))
     assert node.state.boot_traces[vm.image_sha256].chunk_count == 4
     await node.propose(c.SetImageRules(rules=ImageRules()))
+
+
+async def guest_identity(node: InProcessNode) -> None:
+    """Set the identity of a guest, and renew its generation ID with a revert."""
+    await node.apply(
+        "identity",
+        image="tiny:1",
+        memory_mib=64,
+        generation_id=True,
+        smbios_uuid="6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c31",
+        smbios_serial="SN-1",
+        secure_boot_2023=True,
+        disks=(DiskSpec("identity-data", 1, bus=DiskBus.SCSI),),
+    )
+    await node.wait("identity", WaitCondition.DEFINED)
+    await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("identity", "one"))
+    await node.until(lambda: node.vm("identity").kept_snapshots[0].state == "ready")
+    await node.call("VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest("identity", "one"))
+    await node.until(lambda: node.vm("identity").settled)
 
 
 async def image_replicas(node: InProcessNode) -> None:

@@ -9,9 +9,11 @@ from typing import TextIO, TypeVar
 from weakref import WeakSet
 
 import typer
+from msgspec import UNSET, UnsetType
 
 from blixard.config.text_files import TooLarge, read_stream, read_text
 from blixard.model.errors import BlixardError
+from blixard.model.hardware import DiskBus
 from blixard.model.syntax import parse as spelling
 from blixard.model.syntax.durations import parse_seconds
 from blixard.model.syntax.sizes import parse_mib
@@ -100,24 +102,28 @@ def with_port(address: str, known: str) -> str:
 
 
 def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
-    """Parse repeated NAME[,size=SIZE][,read-only] options."""
+    """Parse repeated NAME[,size=SIZE][,bus=BUS][,read-only] options."""
     return tuple(map(_parse_disk, items or ()))
 
 
 def _parse_disk(item: str) -> DiskSpec:
     name, *rest = (word.strip() for word in item.split(","))
     size, read_only = 0, False
+    bus: DiskBus | UnsetType = UNSET
     for word in rest:
         key, equals, value = word.partition("=")
         if key.strip().lower() == "size" and equals:
             size = size_mib(value)
+        elif key.strip().lower() == "bus" and value.strip().lower() in tuple(DiskBus):
+            bus = DiskBus(value.strip().lower())
         elif word.lower() in {"read-only", "read_only", "readonly", "ro"}:
             read_only = True
         else:
             raise typer.BadParameter(
-                f"{word!r} is neither size=SIZE nor read-only", param_hint="--volume"
+                f"{word!r} is not size=SIZE, bus={'|'.join(DiskBus)} or read-only",
+                param_hint="--volume",
             )
-    return DiskSpec(volume=name, size_mib=size, read_only=read_only)
+    return DiskSpec(volume=name, size_mib=size, read_only=read_only, bus=bus)
 
 
 def split_image_reference(reference: str) -> tuple[str, str]:

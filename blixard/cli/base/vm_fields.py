@@ -164,7 +164,7 @@ Volumes = Annotated[
     list[str] | None,
     typer.Option(
         "--volume",
-        metavar="NAME[,size=SIZE][,read-only]",
+        metavar="NAME[,size=SIZE][,bus=BUS][,read-only]",
         help=f"{field_help('disks')} Repeatable. Example: --volume data,size=10GiB.",
         autocompletion=volume_names,
     ),

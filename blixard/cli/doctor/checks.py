@@ -183,7 +183,13 @@ def check_uefi(facts: Facts) -> Iterator[Finding]:
     """Check for UEFI firmware. Only VMs with firmware=uefi need it."""
     if facts.requirements.backend != "libvirt":
         return
-    if facts.software.uefi:
+    if facts.software.uefi and (problem := facts.software.secure_boot_problem):
+        yield _warn(
+            "uefi",
+            f"new VMs with secure boot cannot get Microsoft's 2023 certificates: {problem}",
+            "apt-get install --reinstall ovmf",
+        )
+    elif facts.software.uefi:
         yield _ok("uefi", "UEFI firmware is installed")
     else:
         yield _warn(

@@ -59,6 +59,7 @@ class Software:
     hypervisor: str = ""
     libvirt_problem: str = ""
     uefi: bool = False  # firmware for guests that boot by UEFI
+    secure_boot_problem: str = ""  # why new guests would lack Microsoft's 2023 certificates
     swtpm: bool = False  # with its tools, for guests that have a TPM
 
 

@@ -29,9 +29,10 @@ from blixard.cli.doctor.facts import (
     Storage,
     System,
 )
-from blixard.cli.doctor.firmware import has_uefi
 from blixard.config.loader import ConfigError, load
 from blixard.config.settings import Settings
+from blixard.hypervisor.host.firmware import has_uefi, secure_boot_template
+from blixard.hypervisor.secure_boot.enrolment import template_problem
 from blixard.model.errors import BlixardError
 from blixard.security.sandbox import IMAGE_USER, SANDBOX_TOOLS
 
@@ -91,6 +92,7 @@ def software(libvirt_uri: str) -> Software:
         hypervisor=hypervisor,
         libvirt_problem=problem,
         uefi=has_uefi(),
+        secure_boot_problem=template_problem(secure_boot_template()),
         swtpm=all(shutil.which(program) for program in ("swtpm", "swtpm_setup")),
     )
 

@@ -183,7 +183,8 @@ def format_interface(nic: NicSpec) -> str:
 def format_volume(disk: DiskSpec) -> str:
     """Format a VM's volume: its name, its size, and whether it is read-only."""
     size = f" {format_mib(disk.size_mib)}" if disk.size_mib else ""
-    return f"{disk.volume}{size}{' read-only' if disk.read_only else ''}"
+    bus = f" on {disk.bus}" if disk.bus else ""
+    return f"{disk.volume}{size}{bus}{' read-only' if disk.read_only else ''}"
 
 
 def vm_line(vm: Vm) -> str:

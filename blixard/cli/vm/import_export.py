@@ -97,7 +97,7 @@ async def import_(
     wait_timeout: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
-    """Import a VM from an archive, Proxmox, VMware or libvirt.
+    """Import a VM from an archive or from another hypervisor.
 
     The boot disk becomes an image, and the other disks become volumes. Options override the
     settings in FILE. The command lists the settings that differ from the original VM. See

@@ -69,11 +69,13 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
     :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
     :param path: absolute path of the volume's file, outside the domain's directory.
+    :param bus: None for the bus of the root disk.
     """
 
     name: str
     path: str
     read_only: bool = False
+    bus: DiskBus | None = None
 
 
 class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,6 +113,10 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
     :param platform: the CPU baseline; None for the host's CPU and newest machine type.
     :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
+    :param generation_uuid: the VM generation ID; '' for a guest without that device.
+    :param smbios_uuid: the system UUID that the guest sees; '' for `uuid`.
+    :param secure_boot_2023: whether a boot adds Microsoft's 2023 certificates to an existing
+        variable store.
     """
 
     uuid: str
@@ -137,6 +143,10 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     hyperv: bool = False
     drivers: Cdrom | None = None
     io_limits: IoLimits = IoLimits()
+    generation_uuid: str = ""
+    smbios_uuid: str = ""
+    smbios_serial: str = ""
+    secure_boot_2023: bool = False
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -53,11 +53,14 @@ class SnapshotBackend(Protocol):
         Observation.reverting reports the number until the next snapshot_revert() or define().
         """
 
-    async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
+    async def snapshot_revert(
+        self, uuid: str, name: str, *, run: bool | None = None, generation_uuid: str = ""
+    ) -> None:
         """Revert the domain's disks, definition, boot state and any saved memory to a snapshot.
 
         All later changes are lost. If memory is restored, `run` selects running or paused; None
-        keeps the snapshot's state. Without memory, the domain is off afterwards.
+        keeps the snapshot's state. Without memory, the domain is off afterwards. A guest that
+        resumes with a generation ID device sees `generation_uuid`, unless that is empty.
 
         Raises NOT_FOUND for an unknown snapshot, without changing anything.
         """

@@ -55,10 +55,12 @@ class FakeSnapshots(FakeDomains):
         self._begin_call("revert_note", check_uuid(uuid))
         await self._serial.run(uuid, self._record_revert(uuid, request_number))
 
-    async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
+    async def snapshot_revert(
+        self, uuid: str, name: str, *, run: bool | None = None, generation_uuid: str = ""
+    ) -> None:
         check_snapshot_name(name)
         self._begin_call("snapshot_revert", check_uuid(uuid))
-        await self._serial.run(uuid, self._revert(uuid, name, run))
+        await self._serial.run(uuid, self._revert(uuid, name, run, generation_uuid))
 
     async def restore_snapshots(self, uuid: str, directory: str) -> None:
         self._begin_call("restore_snapshots", check_uuid(uuid))
@@ -91,7 +93,7 @@ class FakeSnapshots(FakeDomains):
     async def _record_revert(self, uuid: str, request_number: int) -> None:
         await self._save(replace(self._require_record(uuid), reverting=request_number))
 
-    async def _revert(self, uuid: str, name: str, run: bool | None) -> None:
+    async def _revert(self, uuid: str, name: str, run: bool | None, generation_uuid: str) -> None:
         current = self._require_record(uuid)
         snapshot = (await asyncio.to_thread(self._snapshot_files.load, uuid)).get(name)
         if snapshot is None:
@@ -105,7 +107,11 @@ class FakeSnapshots(FakeDomains):
         for path, text in snapshot.volumes.items():
             await asyncio.to_thread(write_private, Path(path), text)
         await asyncio.to_thread(_restore_boot_state, _files(current), name)
-        await self._save(_record_after_revert(snapshot, current.boots, run))
+        reverted = _record_after_revert(snapshot, current.boots, run)
+        if generation_uuid and reverted.booted and reverted.booted.generation_uuid:
+            guest = replace(reverted.booted, generation_uuid=generation_uuid)
+            reverted = replace(reverted, booted=guest)
+        await self._save(reverted)
         self._inject_fault("snapshot_revert:done", uuid)
 
 

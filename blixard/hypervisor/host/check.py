@@ -88,6 +88,8 @@ def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) 
     """
     check_uuid(domain.uuid)
     check_name(domain.name)
+    for guest_uuid in filter(None, (domain.generation_uuid, domain.smbios_uuid)):
+        check_uuid(guest_uuid)  # becomes part of a QEMU argument
     for field in ("vcpus", "memory_mib"):
         if getattr(domain, field) < 1:
             raise invalid(field, f"{getattr(domain, field)} must be at least 1")

@@ -186,6 +186,10 @@ AUDIT_OWNERS_LEVEL = 19
 """Feature level from which audit records name the tenant of a network, a pool or an old disk."""
 DNS_SERVERS_LEVEL = 19
 """Adds the DNS servers of a VM."""
+GUEST_IDENTITY_LEVEL = 19
+"""Feature level that adds generation IDs, SMBIOS identities and Secure Boot certificate updates."""
+VOLUME_BUS_LEVEL = 19
+"""Feature level from which a volume can be on another bus than the root disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19

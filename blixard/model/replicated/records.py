@@ -158,6 +158,8 @@ class VmRecord(Value, frozen=True):
     directory. After a change of `spec.pool`, `root_location` keeps the old pool until the disk has
     moved.
 
+    `generation_uuid` is the VM generation ID; UNSET if `spec.generation_id` has never been on.
+
     `handover` and `failover_attempt` apply to one epoch only: read them through `current_handover`
     and `current_attempt`. Both are always UNSET before NODE_HEALTH_LEVEL.
 
@@ -211,6 +213,7 @@ class VmRecord(Value, frozen=True):
     failover_attempt: FailoverAttempt | UnsetType = UNSET
     live_change: LiveChange | UnsetType = UNSET
     awaited_addresses: tuple[str, ...] | UnsetType = UNSET
+    generation_uuid: str | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

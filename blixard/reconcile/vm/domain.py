@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from blixard.cloud_init.network import dhcp_config
 from blixard.hypervisor.contract.backend import (
     Cdrom,
@@ -40,6 +42,7 @@ def build_domain(
         has no key to decrypt it.
     """
     spec = record.spec
+    buses = {disk.volume: disk.bus or None for disk in spec.disks}
     return Domain(
         uuid=record.uuid,
         name=record.name,
@@ -64,7 +67,7 @@ def build_domain(
         graphics=spec.graphics,
         max_vcpus=spec.max_vcpus,
         max_memory_mib=spec.max_memory_mib,
-        disks=disks,
+        disks=tuple(replace(disk, bus=buses.get(disk.name)) for disk in disks),
         cdrom=cdrom,
         platform=platform,
         disk_bus=spec.disk_bus,
@@ -72,6 +75,10 @@ def build_domain(
         tpm=spec.tpm,
         secure_boot=spec.secure_boot,
         hyperv=spec.hyperv,
+        generation_uuid=(record.generation_uuid or "") if spec.generation_id else "",
+        smbios_uuid=spec.smbios_uuid.lower(),  # an archive's spec is not normalized
+        smbios_serial=spec.smbios_serial,
+        secure_boot_2023=spec.secure_boot_2023,
         drivers=drivers,
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,

@@ -63,7 +63,9 @@ async def execute_revert_step(
     run = None
     if revert.memory:
         run = record.power is Power.RUNNING
-    await backend.snapshot_revert(record.uuid, revert.snapshot, run=run)
+    await backend.snapshot_revert(
+        record.uuid, revert.snapshot, run=run, generation_uuid=record.generation_uuid or ""
+    )
 
 
 def marked_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:

@@ -14,7 +14,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.scheduler.placement.platform import start_blocker
-from blixard.scheduler.vm import nics
+from blixard.scheduler.vm import identity, nics
 from blixard.scheduler.vm.clones import cloned_volume_name
 from blixard.state.backup.restores import takeover_blocker
 from blixard.state.cluster import ClusterState
@@ -59,8 +59,9 @@ def adapt_spec(
         if backup_spec.hostname == backup_spec.name and not keep_identity
         else backup_spec.hostname
     )
+    replaced_spec = None if replaced_vm is None else replaced_vm.spec
     spec = replace(
-        backup_spec,
+        identity.for_restore(backup_spec, replaced_spec, keep_identity=keep_identity),
         name=name,
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),

@@ -12,7 +12,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
-from blixard.scheduler.vm import hardware, nics
+from blixard.scheduler.vm import hardware, identity, nics
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -201,7 +201,7 @@ def _crash_consistency_warnings(source: VmRecord, desired: DesiredVm) -> tuple[s
 def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
-    spec = source.spec
+    spec = identity.with_smbios_of(source.spec, VmSpec())
     for name in desired.given:
         value = getattr(desired.spec, name)
         default = BY_NAME[name].default

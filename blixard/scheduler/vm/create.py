@@ -77,6 +77,11 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
     warnings += check_replication(state, node_name, draft.spec.protect.copies)
     warnings += ha_warnings(state, draft.spec, node_name)
+    if _lacks_preset_generation_id(state, desired):
+        warnings += (
+            "the VM gets no generation ID, because not all nodes support it: turn generation_id on "
+            "after the upgrade",
+        )
     image = state.images[draft.image]
     check_image_available(state, image, node_name, "spec.image")
     media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
@@ -111,6 +116,12 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     )
 
 
+def _lacks_preset_generation_id(state: ClusterState, desired: DesiredVm) -> bool:
+    """Return whether the guest OS preset has a generation ID that older nodes could not read."""
+    preset_fields = hardware.PRESETS.get(desired.spec.os, {}).keys() - desired.given
+    return state.level < c.GUEST_IDENTITY_LEVEL and "generation_id" in preset_fields
+
+
 def _home_node(state: ClusterState, desired: DesiredVm) -> str | UnsetType:
     known = state.level >= c.PLACEMENT_LEVEL and desired.home != ANY_NODE
     return desired.home or UNSET if known else UNSET
@@ -124,6 +135,8 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         if field.name not in desired.given and field.default is not None
     }
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    if _lacks_preset_generation_id(state, desired):
+        spec = replace(spec, generation_id=False)
     disks = spec.disks if "disks" in desired.given else ()
     wanted = spec.nics or (() if "nics" in desired.given else (NicSpec(),))
     return replace(

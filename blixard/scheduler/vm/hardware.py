@@ -21,6 +21,7 @@ _WINDOWS: Mapping[str, object] = {
     "nic_model": NicModel.E1000E,
     "clock": GuestClock.LOCAL,
     "hyperv": True,
+    "generation_id": True,
 }
 PRESETS: Mapping[GuestOs, Mapping[str, object]] = {
     GuestOs.WINDOWS_10: _WINDOWS,
@@ -50,11 +51,11 @@ def check_devices(spec: VmSpec) -> None:
             "spec.secure_boot", "requires UEFI: set firmware to uefi, or turn secure_boot off"
         )
     for position, disk in enumerate(spec.disks):
-        if disk.read_only and spec.disk_bus is DiskBus.SATA:
+        if disk.read_only and (disk.bus or spec.disk_bus) is DiskBus.SATA:
             raise invalid(
                 f"spec.disks[{position}].read_only",
-                "a SATA disk cannot be read-only: omit read_only, or set disk_bus to scsi or "
-                "virtio",
+                "a SATA disk cannot be read-only: omit read_only, or set the volume's bus to scsi "
+                "or virtio",
             )
 
 
@@ -77,13 +78,21 @@ def check_change(record: VmRecord, spec: VmSpec, *, keeps_running: bool) -> None
             f"VM {record.name} has snapshots, which would contain no TPM state: delete the "
             "snapshots first",
         )
-    disks_changed = {disk.volume for disk in old_spec.disks} != {disk.volume for disk in spec.disks}
-    if disks_changed and keeps_running and old_spec.disk_bus is spec.disk_bus is DiskBus.SATA:
+    if keeps_running and _hotplugs_sata(old_spec, spec):
         raise _precondition_error(
             "disks",
             "SATA disks cannot be attached or detached while the guest is running: stop "
             f"{record.name} first",
         )
+
+
+def _hotplugs_sata(old: VmSpec, new: VmSpec) -> bool:
+    changed = {disk.volume for disk in old.disks} ^ {disk.volume for disk in new.disks}
+    return any(
+        (disk.bus or old.disk_bus) is (disk.bus or new.disk_bus) is DiskBus.SATA
+        for disk in (*old.disks, *new.disks)
+        if disk.volume in changed
+    )
 
 
 def check_clone(source: VmRecord, given: frozenset[str]) -> None:

@@ -29,7 +29,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
+from blixard.scheduler.vm import addresses, ha_checks, hardware, identity, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
 from blixard.state.cluster import ClusterState
@@ -330,6 +330,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *_placement_warnings(state, record, spec),
             *path_warnings,
             *pool_warnings,
+            *identity.change_warnings(record.spec, spec),
         ),
     )
 

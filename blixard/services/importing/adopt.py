@@ -28,6 +28,7 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.formats.boot_state import BootState, tpm_in, variables_in
 from blixard.model.image import ImageFormat
 from blixard.model.vm import Vm, VmSpec
+from blixard.scheduler.vm import identity
 from blixard.scheduler.vm.update import given_fields
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -86,7 +87,10 @@ def adopt_vm(
         domain, machine = await node_ctx.hypervisor().describe_foreign(
             request.domain, orphans.orphan_predicate(node_ctx)
         )
-        domain_spec = conversion.spec_for(machine, request.spec.name, node_ctx.state.macs)
+        domain_spec = conversion.spec_for(
+            machine, request.spec.name, node_ctx.state.macs, node_ctx.state.level
+        )
+        domain_spec = identity.without_used_smbios(node_ctx.state, domain_spec)
         domain_spec = with_vlan_networks(ctx, machine, domain_spec)
         spec, volumes = (
             _spec_with_overrides(machine, domain_spec, request),
@@ -125,9 +129,9 @@ def _spec_with_overrides(
     """
     given = given_fields(request.spec, request.update_mask)
     spec = conversion.with_overrides(
-        domain_spec, {name: getattr(request.spec, name) for name in given}
+        domain_spec, {name: getattr(request.spec, name) for name in given - {"disks"}}
     )
-    disks = domain_spec.disks + (request.spec.disks if "disks" in given else ())
+    disks = spec.disks + (request.spec.disks if "disks" in given else ())
     networks = request.networks
     if "nics" not in given:
         networks = conversion.connected_networks(machine, networks)

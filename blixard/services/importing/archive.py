@@ -22,7 +22,7 @@ from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, VmSpec
 from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
-from blixard.scheduler.vm import nics
+from blixard.scheduler.vm import identity, nics
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.imports import rename_error_fields
@@ -72,6 +72,7 @@ async def _import_archive(
     spec = replace(
         spec, nics=conversion.assign_networks(nics.fresh_nics(spec.nics), request.networks)
     )
+    spec = identity.without_used_smbios(ctx.node_ctx.state, spec)
     spec = replace(spec, **import_overrides(request))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
     state, tenant = ctx.node_ctx.state, ctx.new_owner() or DEFAULT

@@ -31,6 +31,7 @@ from blixard.model.image import ImageFormat
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
+from blixard.scheduler.vm import identity
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.importing import foreign_disks
@@ -60,8 +61,12 @@ async def import_foreign_vm(
     node_ctx = ctx.node_ctx
     machine = await in_thread(partial(detect.read, description.data, request.root_disk))
     spec = conversion.spec_for(
-        machine, request.name or conversion.name_for(machine), node_ctx.state.macs
+        machine,
+        request.name or conversion.name_for(machine),
+        node_ctx.state.macs,
+        node_ctx.state.level,
     )
+    spec = identity.without_used_smbios(node_ctx.state, spec)
     spec = with_vlan_networks(ctx, machine, spec)
     networks = conversion.connected_networks(machine, request.networks)
     spec = replace(spec, nics=conversion.assign_networks(spec.nics, networks))

@@ -15,7 +15,7 @@ from blixard.model.vm import VmSpec
 
 
 def normalize_request(request: Value) -> Value:
-    """Return the request with canonical MAC addresses and pool paths, and no byte order marks.
+    """Return the request with canonical MACs, UUIDs and pool paths, and no byte order marks.
 
     Return the same object if nothing needs to change.
     """
@@ -33,6 +33,8 @@ def normalize_request(request: Value) -> Value:
         for name in ("user_data", "network_config")
         if (text := getattr(spec, name)).startswith(MARK)
     }
+    if spec.smbios_uuid != spec.smbios_uuid.lower():  # Windows prints UUIDs in upper case.
+        changes["smbios_uuid"] = spec.smbios_uuid.lower()
     if any(nic.mac != parse.mac(nic.mac) for nic in spec.nics):
         changes["nics"] = tuple(replace(nic, mac=parse.mac(nic.mac)) for nic in spec.nics)
     return replace(request, spec=replace(spec, **changes)) if changes else request

@@ -219,7 +219,7 @@ def _yaml_entry(name: str, value: Any) -> str:
                 for nic in value
             ]
         case tuple() if name == "disks":
-            value = [msgspec.structs.asdict(disk) for disk in value]
+            value = msgspec.to_builtins(list(value))
         case tuple() if name == "placement":
             value = {
                 rule: dict(values) if rule == "node_labels" else list(values)

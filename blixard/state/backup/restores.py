@@ -19,7 +19,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
-from blixard.state.vm import clones, permits
+from blixard.state.vm import clones, generation_id, permits
 
 RuleResult = tuple[ClusterState, str]
 
@@ -143,11 +143,11 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     The replicas of `old` are not carried over, because the restored VM may have a different base
     image. New replicas are created instead.
     """
-    new = state.vms[old.uuid]
+    new = replace(state.vms[old.uuid], generation_uuid=old.generation_uuid)
     return vm_table.put(
         state,
         replace(
-            new,
+            generation_id.renewed(state, new),
             revision=old.revision + 1,
             config_revision=old.config_revision + 1,
             power_generation=old.power_generation + 1,

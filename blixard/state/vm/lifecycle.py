@@ -33,6 +33,7 @@ from blixard.state.vm import (
     clones,
     crashes,
     forwards,
+    generation_id,
     live_changes,
     permits,
     tenant_transfer,
@@ -81,7 +82,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
     if command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
     security_groups.check_vm(state, vm, None)
-    state, vm = attach_volumes(state, None, vm, body.volumes)
+    state, vm = attach_volumes(state, None, generation_id.renewed(state, vm), body.volumes)
     return vm_table.put(state, vm), vm.uuid
 
 
@@ -137,6 +138,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         cdrom_sha256=_cdrom_sha256(vm, body),
         drivers_sha256=body.drivers_after(vm),
     )
+    if not vm.generation_uuid:
+        changed = generation_id.renewed(state, changed)
     if body.spec.pool != vm.spec.pool:
         changed = replace(changed, root_location=after_new_request(vm.root_location, command.level))
     disc_changed = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)

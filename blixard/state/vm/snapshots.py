@@ -16,7 +16,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import permits
+from blixard.state.vm import generation_id, permits
 from blixard.state.vm.clones import (
     check_not_being_copied,
     check_not_being_read,
@@ -127,7 +127,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
         revert=RevertOrder(snapshot=old.name, memory=old.memory, boot_revision=old.boot_revision),
         revision=vm.revision + 1,
     )
-    return _put(state, reverting)
+    return _put(state, generation_id.renewed_for_revert(state, reverting))
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> RuleResult:

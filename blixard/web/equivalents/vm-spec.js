@@ -52,8 +52,10 @@ function nicArgument({ network, mac, address, forwards }) {
 }
 
 /** @param {any} disk */
-function diskArgument({ volume, size_mib, read_only }) {
-  return [volume, size_mib && `size=${size(size_mib)}`, read_only && "read-only"].filter(Boolean).join(",");
+function diskArgument({ volume, size_mib, bus, read_only }) {
+  return [volume, size_mib && `size=${size(size_mib)}`, bus && `bus=${bus}`, read_only && "read-only"]
+    .filter(Boolean)
+    .join(",");
 }
 
 /** @type {Record<string, (value: any) => Part>} */
@@ -61,7 +63,9 @@ const COMPOUND_FIELDS = {
   labels: (labels = {}) => ({ options: { labels }, flags: { label: pairs(labels), "no-labels": isEmpty(labels) } }),
   disks: (/** @type {any[]} */ disks = []) => ({
     options: {
-      disks: disks.map(({ volume, size_mib, read_only }) => nonEmpty({ volume, size: size(size_mib), read_only })),
+      disks: disks.map(({ volume, size_mib, bus, read_only }) =>
+        nonEmpty({ volume, size: size(size_mib), bus, read_only }),
+      ),
     },
     flags: { volume: disks.map(diskArgument), "no-volumes": isEmpty(disks) },
   }),

@@ -116,7 +116,8 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: ApiNode) -
     ("options", "message"),
     [
         (("--volume", "data,size=x"), "'x' is not a size"),
-        (("--volume", "data,fast"), "neither size=SIZE nor read-only"),
+        (("--volume", "data,fast"), "is not size=SIZE, bus="),
+        (("--volume", "data,bus=ide"), "bus=virtio|sata|scsi"),
         (("--volume", "Data"), "'Data' is not valid"),
         (("--cdrom", "a b"), "'a b' is not valid"),
     ],

@@ -43,6 +43,7 @@ HARMLESS = {
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
+    "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
     "on_crash pool image_streaming stop_timeout wait_for wait_for_console node "
     "clone_of from_snapshot new_name new_tenant",

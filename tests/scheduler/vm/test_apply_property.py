@@ -7,7 +7,8 @@ import os
 import hypothesis.strategies as st
 import yaml
 from hypothesis import assume, given, reject, settings
-from msgspec.structs import asdict, replace
+from msgspec import to_builtins
+from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
@@ -188,7 +189,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
         assert Protect(**shown.get("protect", {})) == record.spec.protect
         apart = record.spec.placement.apart
         assert shown["placement"] == ({"apart": ["db", "web"]} if apart else {})
-        assert shown["disks"] == [asdict(disk) for disk in record.spec.disks]
+        assert shown["disks"] == to_builtins(list(record.spec.disks))
         for disk in record.spec.disks:
             assert after.volumes[disk.volume].size_mib == disk.size_mib > 0
         assert [nic["mac"] for nic in shown["nics"]] == [nic.mac for nic in record.spec.nics]

@@ -143,7 +143,7 @@ def edges() -> list[tuple[str, str, Any, Any]]:
         keywords = rule.keywords
         if "maximum" in keywords:
             found.append((name, field, keywords["maximum"], keywords["maximum"] + 1))
-        if "maxLength" in keywords and field not in {"stdin", "url"}:
+        if "maxLength" in keywords and field not in {"stdin", "url", "smbios_uuid"}:
             start = "/" if field == "path" else "x"
             found.append(
                 (name, field, start * keywords["maxLength"], start * (keywords["maxLength"] + 1))

@@ -133,6 +133,8 @@ def vm_settings(cluster: WebCluster, directory: Path) -> Rounds:
         "spec.user_data": USER_DATA,
         "spec.disks[0].volume": "windows-data",
         "spec.disks[0].size_mib": "0.0625",
+        "spec.disks[0].bus": "virtio",
+        "spec.smbios_serial": "SN 1",
         "tenant": "acme",
         "on_node": "n1",
         "state": False,

@@ -20,7 +20,9 @@ from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
+from blixard.hypervisor.libvirt.xml.hardware import scsi_controller
 from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
+from blixard.hypervisor.libvirt.xml.machine import read_sizes
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.hardware import DiskBus
@@ -113,7 +115,7 @@ def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> Non
     require_size(Path(disk.path))
     give_to_qemu(running.connect(), paths=[disk.path])
     root = _live_xml(running)
-    bus = disks_xml.disk_bus(root)
+    bus = disk.bus or disks_xml.disk_bus(root)
     if bus is DiskBus.SATA:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -123,6 +125,10 @@ def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> Non
     disks_xml.copy_queues(root, element)
     add_disk_limits(element, limits)
     try:
+        if bus is DiskBus.SCSI and root.find("devices/controller[@type='scsi']") is None:
+            # libvirt would add an LSI controller by default.
+            controller = scsi_controller(queues=read_sizes(root)["vcpus"])
+            running.attachDeviceFlags(to_xml(controller), _LIVE)
         running.attachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         # Every translation of libvirt's "no free slot" error contains "PCI".

@@ -32,6 +32,7 @@ from blixard.hypervisor.libvirt.domain.lookup import (
 )
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.observe import disk_size
+from blixard.hypervisor.libvirt.domain.secure_boot import prepare_variables
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu, update_io_mode
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
@@ -111,6 +112,8 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         check_former_networks(nics, definition.nics, networks)
         prepare(connect, nics, networks, owner, definition.addresses)
         check_volumes(domain)
+        if not (domain.isActive() or is_saved(domain)):
+            prepare_variables(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
         if shared := list(filter(is_shared, _disk_paths(domain))):
             give_to_qemu(connect, paths=shared)
             update_io_mode(connect, domain)

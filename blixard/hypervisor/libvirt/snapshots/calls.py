@@ -61,9 +61,11 @@ class SnapshotCalls:
             self.client.guest_pool, f"record a snapshot revert of domain {uuid}", uuid, record
         )
 
-    async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
+    async def snapshot_revert(
+        self, uuid: str, name: str, *, run: bool | None = None, generation_uuid: str = ""
+    ) -> None:
         check_snapshot_name(name)
-        await self._run_locked(check_uuid(uuid), self._revert(uuid, name, run))
+        await self._run_locked(check_uuid(uuid), self._revert(uuid, name, run, generation_uuid))
 
     async def _create(self, uuid: str, name: str, description: str) -> None:
         await self.jobs.interrupt(uuid, _INTERRUPTION)
@@ -99,12 +101,13 @@ class SnapshotCalls:
         delete = partial(snapshots.delete, name=name)
         await self._call(f"delete snapshot {name!r} of domain {uuid}", uuid, delete)
 
-    async def _revert(self, uuid: str, name: str, run: bool | None) -> None:
+    async def _revert(self, uuid: str, name: str, run: bool | None, generation_uuid: str) -> None:
         await self.exports.before_revert(uuid, name)
         revert = partial(
             snapshots.revert,
             name=name,
             run=run,
+            generation_uuid=generation_uuid,
             networks=self.networks,
             tpm_directory=self.client.tpm_state_directory,
         )

@@ -37,6 +37,7 @@ from blixard.hypervisor.libvirt.networks.saved_nics import (
 )
 from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
+from blixard.hypervisor.libvirt.xml.identity import replace_generation_id
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
@@ -164,6 +165,7 @@ def revert(
     run: bool | None,
     networks: NetworkTable,
     tpm_directory: Path,
+    generation_uuid: str = "",
 ) -> None:
     """Revert the domain to a snapshot, first preparing its networks as for a start."""
     domain = require_managed(connect, uuid, owner)
@@ -173,7 +175,7 @@ def revert(
             Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
         )
     current = read_persistent_definition(domain)
-    _update_definition(domain, snapshot, current.nics)
+    _update_definition(domain, snapshot, current.nics, generation_uuid)
     nics = saved_nics(snapshot.getXMLDesc())
     if run or _power_state(from_xml(snapshot.getXMLDesc())) is not Power.STOPPED:
         check_security_groups(uuid, nics, networks)
@@ -187,6 +189,8 @@ def revert(
         # Discard the managed save, which matches the disks before the revert. Resuming from it
         # would corrupt the reverted file systems.
         domain.managedSaveRemove()
+    if generation_uuid:
+        destroy(connect, uuid=uuid, owner=owner)  # only a new QEMU process takes a new ID
     if name.isdecimal() or is_uefi or state is not None:
         destroy(connect, uuid=uuid, owner=owner)  # the next steps change files that are in use
     if name.isdecimal():
@@ -224,11 +228,13 @@ def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
     return read_nics(domain)
 
 
-def _update_definition(domain: Any, snapshot: Any, nics: Sequence[NicDefinition]) -> None:
+def _update_definition(
+    domain: Any, snapshot: Any, nics: Sequence[NicDefinition], generation_uuid: str
+) -> None:
     """Redefine a memory snapshot so that the guest resumes on the networks of `nics`.
 
     Hot-plugged vCPUs are also marked as present from the start, because QEMU could not load the
-    snapshot otherwise.
+    snapshot otherwise. A `generation_uuid` replaces the snapshot's generation ID.
     """
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
@@ -237,6 +243,8 @@ def _update_definition(domain: Any, snapshot: Any, nics: Sequence[NicDefinition]
     changed = pin_added_vcpus(definition)
     for saved in (definition, *root.iterfind("inactiveDomain")):
         changed |= use_current_networks(saved, nics)
+        if generation_uuid:
+            changed |= replace_generation_id(saved, generation_uuid)
     if not changed:
         return
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE

@@ -12,6 +12,7 @@ from xml.etree.ElementTree import Element, SubElement
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.host.layout import is_shared
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
+from blixard.hypervisor.libvirt.xml.machine import read_sizes
 from blixard.model.hardware import DiskBus
 from blixard.model.syntax.validate import disk_serial
 
@@ -23,7 +24,7 @@ _TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
     """Add the volumes from vdc onwards. The root disk is vda, and the cloud-init seed is vdb."""
     for target, disk in zip(_TARGETS, disks, strict=False):
-        devices.append(disk_element(disk, target, cache, bus))
+        devices.append(disk_element(disk, target, cache, disk.bus or bus))
 
 
 def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIRTIO) -> Element:
@@ -89,11 +90,19 @@ def disk_paths(root: Element) -> list[str]:
 
 
 def copy_queues(root: Element, disk: Element) -> None:
-    """Give a disk the queue count of the running guest's other disks, if they specify one."""
+    """Give a virtio disk the queue count of the running guest's other disks, if they specify one.
+
+    If the root disk is on another bus, there may be no count to copy. The disk then gets one queue
+    for each vCPU, because QEMU's default could differ on a migration's target.
+    """
     queues = root.find("devices/disk/driver[@queues]")
     driver = disk.find("driver")
-    if queues is not None and driver is not None:
+    if driver is None or disk.find("target[@bus='virtio']") is None:
+        return
+    if queues is not None:
         driver.set("queues", queues.get("queues", ""))
+    elif disk_bus(root) is not DiskBus.VIRTIO:
+        driver.set("queues", str(read_sizes(root)["vcpus"]))
 
 
 def add_drives(devices: Element, domain: Domain) -> None:

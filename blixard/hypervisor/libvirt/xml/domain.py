@@ -33,6 +33,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     volumes,
 )
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
+from blixard.hypervisor.libvirt.xml.identity import add_identity
 from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
@@ -148,6 +149,7 @@ def domain_xml(
     _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)
     add_io_limits(root, domain.io_limits)
+    add_identity(root, domain)
     mark.attrib |= hardware_summary(root)
     add_hotplug_ports(devices)
     indent(root)
@@ -168,6 +170,8 @@ def _mark(domain: Domain, owner: str, platform: int) -> Element:
     mark = {"revision": str(domain.revision), "directory": domain.directory}
     if platform:
         mark["platform"] = str(platform)
+    if domain.secure_boot_2023:
+        mark["certificates"] = "2023"
     mark |= write_addresses(dhcp_reservations(domain.nics))
     if owner:
         mark["owner"] = check_owner(owner)
@@ -246,6 +250,11 @@ def domain_directory(root: Element) -> Path:
     mark = root.find(f"metadata/{_MARK}")
     directory = None if mark is None else mark.get("directory")
     return Path(directory) if directory else Path(root_disk_path(root)).parent
+
+
+def requests_2023_certificates(root: Element) -> bool:
+    """Return the value of `Domain.secure_boot_2023` in a definition."""
+    return root.find(f"metadata/{_MARK}[@certificates='2023']") is not None
 
 
 def root_disk_path(root: Element) -> str:

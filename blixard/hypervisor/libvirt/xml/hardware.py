@@ -42,15 +42,25 @@ def set_disk_target(disk: Element, name: str, bus: DiskBus) -> None:
 
 def add_controllers(devices: Element, domain: Domain) -> None:
     """Add the disk controllers. Call this after all disks have been added."""
-    if domain.disk_bus is DiskBus.SCSI:
-        scsi = SubElement(devices, "controller", type="scsi", index="0", model="virtio-scsi")
-        if domain.max_vcpus:  # see blixard.hypervisor.libvirt.xml.machine.add_disk_queues
-            SubElement(scsi, "driver", queues=str(domain.vcpus))
+    if devices.find("disk/target[@bus='scsi']") is not None:
+        devices.append(scsi_controller(queues=domain.vcpus if domain.max_vcpus else 0))
     used = {int(address.get("controller", "0")) for address in devices.iterfind("disk/address")}
-    for index in sorted(used - {0}):  # the first SATA controller is part of the machine
+    # The first SATA controller is part of the machine.
+    for index in range(1, max(used, default=0) + 1):
         sata = SubElement(devices, "controller", type="sata", index=str(index))
         slot = f"{_SATA_SLOT + index:#04x}"
         SubElement(sata, "address", type="pci", domain="0", bus="0", slot=slot, function="0")
+
+
+def scsi_controller(*, queues: int) -> Element:
+    """Return the virtio-scsi controller.
+
+    :param queues: 0 for the default; see `blixard.hypervisor.libvirt.xml.machine.add_disk_queues`.
+    """
+    controller = Element("controller", type="scsi", index="0", model="virtio-scsi")
+    if queues:
+        SubElement(controller, "driver", queues=str(queues))
+    return controller
 
 
 def add_tpm(devices: Element, domain: Domain) -> None:

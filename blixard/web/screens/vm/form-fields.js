@@ -153,6 +153,13 @@ export function NicRows({ nics, networks, keepOne, onChange }) {
   return html`<${Rows} noun="interface" keepOne=${keepOne} items=${nics} blank=${{ network: "user" }} onChange=${onChange}>${fields}<//>`;
 }
 
+const VOLUME_BUSES = [
+  { value: "", label: "As root disk" },
+  { value: "virtio", label: "virtio" },
+  { value: "sata", label: "SATA" },
+  { value: "scsi", label: "SCSI" },
+];
+
 /** @param {{disks: Schema<"DiskSpec">[], volumes: string[], onChange: (disks: Schema<"DiskSpec">[]) => void}} props */
 export function VolumeRows({ disks, volumes, onChange }) {
   /** @type {(disk: Schema<"DiskSpec">, index: number, change: (disk: Schema<"DiskSpec">) => void) => Children} */
@@ -171,6 +178,13 @@ export function VolumeRows({ disks, volumes, onChange }) {
       placeholder="Unchanged"
       value=${disk.size_mib}
       onChange=${(size_mib = 0) => change({ ...disk, size_mib })}
+    />
+    <${SelectField}
+      label="Bus"
+      name="spec.disks[${index}].bus"
+      options=${VOLUME_BUSES}
+      value=${disk.bus ?? ""}
+      onChange=${(/** @type {Schema<"DiskSpec">["bus"] | ""} */ bus) => change({ ...disk, bus: bus || undefined })}
     />
     <div class="vm-row-checkbox">
       <${Checkbox}

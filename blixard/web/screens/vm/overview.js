@@ -122,8 +122,8 @@ function Hardware({ vm: { spec, status, image } }) {
   const choice = (/** @type {keyof typeof spec} */ field) => describeSetting(field, spec[field] ?? "");
   const features = [spec.secure_boot && "secure boot", spec.tpm && "TPM 2.0", spec.hyperv && "Hyper-V features"];
   const volumes = disks.map(
-    ({ volume, size_mib, read_only }) =>
-      html`${volume} <span class="muted">${[size_mib && mib(size_mib), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
+    ({ volume, size_mib, bus, read_only }) =>
+      html`${volume} <span class="muted">${[size_mib && mib(size_mib), bus && describeSetting("disk_bus", bus), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
   );
   const ioLimits = describeIoLimits(spec);
   const items = [

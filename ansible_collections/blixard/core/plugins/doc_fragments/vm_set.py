@@ -156,6 +156,16 @@ options:
               - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
                 exist yet. An existing volume grows to this size.
             type: str
+          bus:
+            description:
+              - Bus of this volume. If omitted, the volume is on the bus of the root disk. Changes take
+                effect at the next start.
+            type: str
+            choices:
+              - virtio
+              - sata
+              - scsi
+            version_added: 0.14.0
           read_only:
             description:
               - Attach the volume read-only. Changes take effect at the next start.
@@ -449,8 +459,9 @@ options:
       os: &id039
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
-            GiB, UEFI, a display, SATA, e1000e, local time and Hyper-V features, and windows-11 also gets
-            a TPM and secure boot. Changing this field later does not change other fields.
+            GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
+            windows-11 also gets a TPM and secure boot. Changing this field later does not change other
+            fields.
           - The default for a new VM is V(other).
         type: str
         choices:
@@ -461,9 +472,9 @@ options:
           - windows-server
       disk_bus: &id040
         description:
-          - 'Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs no driver,
-            but volumes can be attached only while the VM is stopped. Changes take effect at the next
-            start.'
+          - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
+            sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
+            take effect at the next start.'
           - The default for a new VM is V(virtio).
           - O(vms[].os) can select another default.
         type: str
@@ -518,7 +529,34 @@ options:
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      quiesce_replicas: &id047
+      generation_id: &id047
+        description:
+          - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
+            failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
+            take effect at the next start.
+          - O(vms[].os) can select another default.
+        type: bool
+        version_added: 0.14.0
+      smbios_uuid: &id048
+        description:
+          - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
+            VM's UUID. A clone does not inherit it. Changes take effect at the next start.
+        type: str
+        version_added: 0.14.0
+      smbios_serial: &id049
+        description:
+          - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
+            effect at the next start.
+        type: str
+        version_added: 0.14.0
+      secure_boot_2023: &id050
+        description:
+          - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
+            Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
+            Changes take effect at the next start.
+        type: bool
+        version_added: 0.14.0
+      quiesce_replicas: &id051
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -529,7 +567,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id048
+      quiesce_backups: &id052
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -539,7 +577,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id049
+      ha: &id053
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -553,7 +591,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id050
+      max_loss: &id054
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -562,7 +600,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id051
+      on_crash: &id055
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -572,7 +610,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id052
+      autostart: &id056
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -582,13 +620,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id053
+      autostart_order: &id057
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id054
+      autostart_delay: &id058
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -641,12 +679,16 @@ options:
       secure_boot: *id044
       hyperv: *id045
       drivers: *id046
-      quiesce_replicas: *id047
-      quiesce_backups: *id048
-      ha: *id049
-      max_loss: *id050
-      on_crash: *id051
-      autostart: *id052
-      autostart_order: *id053
-      autostart_delay: *id054
+      generation_id: *id047
+      smbios_uuid: *id048
+      smbios_serial: *id049
+      secure_boot_2023: *id050
+      quiesce_replicas: *id051
+      quiesce_backups: *id052
+      ha: *id053
+      max_loss: *id054
+      on_crash: *id055
+      autostart: *id056
+      autostart_order: *id057
+      autostart_delay: *id058
 """

@@ -180,8 +180,8 @@ options:
   os:
     description:
       - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4 GiB,
-        UEFI, a display, SATA, e1000e, local time and Hyper-V features, and windows-11 also gets a TPM
-        and secure boot. Changing this field later does not change other fields.
+        UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and windows-11
+        also gets a TPM and secure boot. Changing this field later does not change other fields.
       - The default for a new VM is V(other).
     type: str
     choices:
@@ -193,8 +193,9 @@ options:
     version_added: 0.9.0
   disk_bus:
     description:
-      - 'Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs no driver,
-        but volumes can be attached only while the VM is stopped. Changes take effect at the next start.'
+      - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata. sata
+        needs no driver, but its volumes can be attached only while the VM is stopped. Changes take effect
+        at the next start.'
       - The default for a new VM is V(virtio).
       - O(os) can select another default.
     type: str
@@ -256,6 +257,33 @@ options:
         to a running guest immediately.'
     type: str
     version_added: 0.9.0
+  generation_id:
+    description:
+      - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and failover
+        to a replica. A Windows domain controller needs it to detect a rollback. Changes take effect at
+        the next start.
+      - O(os) can select another default.
+    type: bool
+    version_added: 0.14.0
+  smbios_uuid:
+    description:
+      - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the VM's
+        UUID. A clone does not inherit it. Changes take effect at the next start.
+    type: str
+    version_added: 0.14.0
+  smbios_serial:
+    description:
+      - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
+        effect at the next start.
+    type: str
+    version_added: 0.14.0
+  secure_boot_2023:
+    description:
+      - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start. Suspend
+        BitLocker first, or it asks for its recovery key. New variables always get these certificates.
+        Changes take effect at the next start.
+    type: bool
+    version_added: 0.14.0
   quiesce_replicas:
     description:
       - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if the

@@ -307,11 +307,14 @@ def _nic(nic):
 
 def _disk(at, disk):
     size = disk["size"]
-    return {
+    spec = {
         "volume": disk["volume"],
         "size_mib": 0 if size is None else mib("disks[{0}].size".format(at), size),
         "read_only": disk["read_only"],
     }
+    if disk.get("bus"):  # Older daemons reject the field.
+        spec["bus"] = disk["bus"]
+    return spec
 
 
 def _apply(client, request):

@@ -48,6 +48,10 @@ SPEC_FIELDS = {
     'pool': 'pool',
     'security_groups': 'security_groups',
     'dns_servers': 'dns_servers',
+    'generation_id': 'generation_id',
+    'smbios_uuid': 'smbios_uuid',
+    'smbios_serial': 'smbios_serial',
+    'secure_boot_2023': 'secure_boot_2023',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
@@ -72,7 +76,7 @@ KINDS = {
 }
 """Option -> how its value is written, unless the value is plain."""
 
-CLEARABLE = ['description', 'user_data', 'network_config', 'cdrom', 'drivers']
+CLEARABLE = ['description', 'user_data', 'network_config', 'cdrom', 'drivers', 'smbios_uuid', 'smbios_serial']
 """The options for which an empty string is a value."""
 
 SECRETS = ['user_data']

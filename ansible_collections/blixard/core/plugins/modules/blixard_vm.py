@@ -155,6 +155,13 @@ options:
           - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
             exist yet. An existing volume grows to this size.
         type: str
+      bus:
+        description:
+          - Bus of this volume. If omitted, the volume is on the bus of the root disk. Changes take
+            effect at the next start.
+        type: str
+        choices: [virtio, sata, scsi]
+        version_added: 0.14.0
       read_only:
         description: Attach the volume read-only. Changes take effect at the next start.
         type: bool

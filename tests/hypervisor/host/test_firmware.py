@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from blixard.cli.doctor.firmware import has_uefi
+from blixard.hypervisor.host.firmware import has_uefi
 
 
 def describe(path: Path, **changes: Any) -> None:
