@@ -1,9 +1,10 @@
-"""Generates the manual's tables of client methods and metrics."""
+"""Generates the manual's tables of client methods, metrics and feature exclusions."""
 
 from __future__ import annotations
 
 import inspect
 import re
+import tomllib
 from pathlib import Path
 
 from blixard.client import AsyncClient
@@ -19,6 +20,15 @@ def with_table(page: Path, rows: list[str]) -> bytes:
     before, _, rest = page.read_text().partition(BEGIN)
     table = "".join(f"{row}\n" for row in rows)
     return f"{before}{BEGIN}{table}{END}{rest.partition(END)[2]}".encode()
+
+
+def exclusions() -> list[str]:
+    """Return a row for each pair of features that exclude each other."""
+    table = tomllib.loads(Path(__file__).with_name("exclusions.toml").read_text())
+    rows = ["| a VM with | and | effect | remedy |", "|---|---|---|---|"]
+    for row in table["exclusion"]:
+        rows.append(f"| {' | '.join(row['features'])} | {row['effect']} | {row['remedy']} |")
+    return rows
 
 
 def methods() -> list[str]:

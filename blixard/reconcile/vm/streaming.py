@@ -32,6 +32,8 @@ SWITCH_RETRY_SECONDS = 10.0
 
 def may_stream(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a VM that has no root disk yet may start before its image is local. Pure."""
+    if vm.location.pool:
+        return False
     setting = vm.spec.image_streaming
     if setting is ImageStreaming.DISABLED or (
         setting is ImageStreaming.INHERIT and not state.image_rules.streaming

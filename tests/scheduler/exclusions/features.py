@@ -1,0 +1,157 @@
+"""Uses each feature of the table of exclusions. A function raises if the feature is not available.
+
+An operation that would take the VM to another node, or replace the VM, is only planned.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+from msgspec.structs import replace
+
+from blixard.model.forward import Forward
+from blixard.model.ha import HaMode
+from blixard.model.hardware import DiskBus
+from blixard.model.image import ImageStreaming
+from blixard.model.replicated import commands as c
+from blixard.model.standby import Protect
+from blixard.model.vm import (
+    DesiredState,
+    DiskSpec,
+    Firmware,
+    Power,
+    SnapshotState,
+    VmSpec,
+    VmState,
+)
+from blixard.reconcile.vm.streaming import may_stream
+from blixard.scheduler.placement.onto_replica import replica_blocker
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm
+from blixard.services.migration.estimate import _snapshot_blocker
+from blixard.services.vm.start_without_quorum import _start_blocker
+from blixard.state import failover
+from blixard.state.backup import restores
+from blixard.state.vm.clones import plain_copy_blocker
+from tests.scheduler.exclusions.scenario import NAME, Scenario, require_no
+
+
+def take_snapshot(s: Scenario) -> None:
+    s.commit(c.CreateVmSnapshot(uuid=NAME, expect_revision=s.vm.revision, name="before"))
+    ready = replace(s.vm.kept_snapshots[-1], state=SnapshotState.READY)
+    s.commit(c.ReportVmSnapshot(uuid=NAME, seen=SnapshotState.CREATING, snapshot=ready))
+
+
+def start(s: Scenario) -> None:
+    s.update(DesiredState.STARTED)
+    s.report(state=VmState.RUNNING, boot_revision=s.vm.config_revision)
+
+
+def attach(s: Scenario, *, read_only: bool = False) -> None:
+    s.update(disks=(*s.vm.spec.disks, DiskSpec(volume="more", size_mib=4, read_only=read_only)))
+
+
+def hot_plug(s: Scenario) -> None:
+    start(s)
+    attach(s)
+
+
+def migrate_with_mixed_disks(s: Scenario) -> None:
+    start(s)
+    shared = replace(s.vm.location, pool="shared", is_shared=True)
+    require_no(_snapshot_blocker(s.state, replace(s.vm, root_location=shared)))
+
+
+def migrate_onto_replica(s: Scenario) -> None:
+    target = s.replicate().node
+    require_no(replica_blocker(s.state, s.vm, target))
+
+
+def fail_over(s: Scenario) -> None:
+    replica = s.replicate()
+    after = failover.record_after_failover(s.state, s.vm, replica, Power.STOPPED)
+    require_no("" if after.snapshots == s.vm.snapshots else "the VM loses its snapshots")
+    require_no("" if after.location.pool == s.vm.location.pool else "the VM loses its pool")
+
+
+def stream(s: Scenario) -> None:
+    s.update(image_streaming=ImageStreaming.ENABLED)
+    require_no("" if may_stream(s.state, s.vm) else "the VM waits for its image")
+    s.report(streaming=True)
+
+
+def move_volume_and_back(s: Scenario) -> None:
+    s.move("local")
+    s.move("default")
+
+
+def clone(s: Scenario) -> None:
+    spec, given = VmSpec(name="copy"), frozenset[str]()
+    plan_vm(s.state, DesiredVm(spec=spec, given=given, state=DesiredState.STOPPED, clone_of=NAME))
+
+
+def clone_by_reflink(s: Scenario) -> None:
+    require_no(plain_copy_blocker(replace(s.vm, spec=replace(s.vm.spec, disks=()))))
+
+
+def start_alone(s: Scenario) -> None:
+    node_ctx: Any = SimpleNamespace(node="n1", state=s.state)
+    require_no(_start_blocker(node_ctx, s.vm))
+
+
+def restore_over_dead_host(s: Scenario) -> None:
+    s.commit(c.NoteSilence(node="n1", silent=True), "n2")
+    require_no(restores.takeover_blocker(s.state, s.vm, "n2"))
+    s.commit(c.NoteSilence(node="n1", silent=False), "n2")
+
+
+def enable_ha(s: Scenario) -> None:
+    if not s.vm.location.is_shared and "protect" not in s.given:
+        s.replicate()
+    s.update(ha=HaMode.RESTART)
+
+
+FEATURES: dict[str, Callable[[Scenario], object]] = {
+    "snapshots": take_snapshot,
+    "attaching a volume": attach,
+    "hot-plugging a volume": hot_plug,
+    "a read-only volume": lambda s: attach(s, read_only=True),
+    "detaching a volume": lambda s: s.update(disks=()),
+    "moving a disk": lambda s: s.move("local"),
+    "copying or changing the disks": move_volume_and_back,
+    "a local pool": lambda s: s.move("local"),
+    "a shared pool": lambda s: s.move("shared"),
+    "local and shared disks": lambda s: s.move("shared", with_volume=False),
+    "image streaming": stream,
+    "cloning": clone,
+    "cloning by reflink": clone_by_reflink,
+    "restore in place": lambda s: require_no(restores.replace_blocker(s.state, s.vm)),
+    "restore over the VM of a dead host": restore_over_dead_host,
+    "live migration with local and shared disks": migrate_with_mixed_disks,
+    "migration onto a replica": migrate_onto_replica,
+    "replicas": Scenario.replicate,
+    "failover to a replica": fail_over,
+    "failover without fencing": lambda s: require_no(
+        failover.failover_blocker(s.state, s.vm, host_is_off=False)
+    ),
+    "starting without quorum": start_alone,
+    "high availability": enable_ha,
+    "local disks without a replica": lambda s: s.update(protect=Protect()),
+    "`max_loss` within one replication interval": lambda s: s.update(max_loss_seconds=30),
+    "a paused guest": lambda s: s.report(state=VmState.PAUSED),
+    "saved memory": lambda s: s.report(saved=True),
+    "SATA disks": lambda s: s.update(disk_bus=DiskBus.SATA),
+    "BIOS firmware": lambda s: s.update(firmware=Firmware.BIOS),
+    "Secure Boot": lambda s: s.update(secure_boot=True),
+    "a TPM": lambda s: s.update(tpm=True),
+    "turning the TPM off": lambda s: s.update(tpm=False),
+    "the network `user`": lambda s: s.update_nic(network="user"),
+    "a VLAN trunk": lambda s: s.update_nic(network="trunk"),
+    "a network other than `nat`": lambda s: s.update_nic(network="trunk"),
+    "forwarded ports": lambda s: s.update_nic(forwards=(Forward(host_port=2222, guest_port=22),)),
+    "a fixed address": lambda s: s.update_nic(address="10.9.0.50"),
+    "a network rate limit": lambda s: s.update(network_limit_mbit_per_second=10),
+    "security groups": lambda s: s.update(security_groups=("web",)),
+}
