@@ -7,6 +7,7 @@ image lock, so it also works while a guest runs on the file.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 
 import msgspec
 
@@ -25,6 +26,7 @@ _FIELDS = struct.Struct(">4sIQIIQIIQQIIQQQQIIB")
 _EXTENSION = struct.Struct(">II")
 _END, _BACKING_FORMAT, _BITMAPS = 0, 0xE2792ACA, 0x23852875
 _BITMAPS_FIELDS = struct.Struct(">I4xQQ")  # bitmap count, directory length, directory offset
+_AUTOCLEAR, _AUTOCLEAR_OFFSET = struct.Struct(">Q"), 88
 _BITMAPS_VALID = 1  # a bit of `Qcow2Header.autoclear_features`
 
 
@@ -118,14 +120,31 @@ def bitmap_directory(data: bytes) -> tuple[int, int, int]:
     return count, offset, length
 
 
+def without_bitmaps(data: bytes) -> bytes:
+    """Return the start of a file without its bitmap extension. Raises ValueError."""
+    header, changed = parse_header(data), bytearray(data)
+    extensions = dict(_extensions(data, header))
+    if (bitmaps := extensions.get(_BITMAPS)) is not None:
+        start, end = bitmaps.start - _EXTENSION.size, extensions[_END].start
+        changed[start:end] = data[bitmaps.stop : end].ljust(end - start, b"\0")
+        _AUTOCLEAR.pack_into(
+            changed, _AUTOCLEAR_OFFSET, header.autoclear_features & ~_BITMAPS_VALID
+        )
+    return bytes(changed)
+
+
 def _extension(data: bytes, header: Qcow2Header, wanted: int) -> bytes:
+    return next((data[part] for kind, part in _extensions(data, header) if kind == wanted), b"")
+
+
+def _extensions(data: bytes, header: Qcow2Header) -> Iterator[tuple[int, slice]]:
+    """Yield the type of each extension and the position of its data, up to the end marker."""
     offset = V2_HEADER_BYTES if header.version == 2 else header.header_length
     while offset + _EXTENSION.size <= len(data):
         kind, length = _EXTENSION.unpack_from(data, offset)
         offset += _EXTENSION.size
+        yield kind, slice(offset, offset + length)
         if kind == _END:
-            return b""
-        if kind == wanted:
-            return data[offset : offset + length]
+            return
         offset += (length + 7) // 8 * 8
     raise ValueError("the header extensions have no end marker")

@@ -92,6 +92,7 @@ class StandbyRecord(Value, frozen=True):
     :param remaining_bytes: the data that a long transfer in progress has yet to process.
     :param full_read_reason: why a failover would read the whole replica before the start. Both
         fields are always UNSET before BACKGROUND_VERIFICATION_LEVEL.
+    :param pool: the local pool that holds the replica; UNSET for the data directory.
     """
 
     node: str
@@ -104,6 +105,7 @@ class StandbyRecord(Value, frozen=True):
     error: str = ""
     remaining_bytes: int | UnsetType = UNSET
     full_read_reason: str | UnsetType = UNSET
+    pool: str | UnsetType = UNSET
 
     @property
     def is_whole(self) -> bool:

@@ -285,7 +285,8 @@ class VmSnapshot(Value, frozen=True):
 
     `power` and `disk_mib` are the guest's power state and the root disk's size when the snapshot
     was taken. `memory` is whether the snapshot includes the guest's memory. `code` and `message`
-    describe the last error.
+    describe the last error. A `disk_only` snapshot has the `power` STOPPED, even if the guest was
+    on. `later_volumes` were attached after the snapshot, so a revert does not change them.
     """
 
     name: str = ""
@@ -297,6 +298,8 @@ class VmSnapshot(Value, frozen=True):
     disk_mib: int = 0
     code: str = ""
     message: str = ""
+    disk_only: bool = False
+    later_volumes: tuple[str, ...] = ()
 
 
 class Vm(Value, frozen=True):

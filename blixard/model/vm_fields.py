@@ -443,8 +443,8 @@ FIELDS: tuple[Field, ...] = (
         redefines=True,
         group=Group.STORAGE,
         takes_effect=(
-            "immediately, but `read_only` and `bus` at the next start. Cannot change while the VM "
-            "has snapshots. On SATA, only while the VM is off"
+            "immediately, but `read_only` and `bus` at the next start. A volume that a snapshot "
+            "includes cannot be detached. On SATA, only while the VM is off"
         ),
     ),
     Field(

@@ -85,6 +85,7 @@ class Promotion:
     """The two steps that promote a loaded replica. Each can be repeated after a crash.
 
     :param volumes: the UUIDs of the volumes to promote.
+    :param disk_layout: where the disks go. The VM's other files go to `layout`.
     """
 
     replica: Replica
@@ -92,6 +93,7 @@ class Promotion:
     vm: VmRecord
     volumes: Collection[str]
     layout: Layout
+    disk_layout: Layout
     progress: PromotionProgress
 
     async def check(self, policy: PromotionPolicy | None) -> None:
@@ -144,8 +146,8 @@ class Promotion:
     @property
     def _destinations(self) -> dict[str, Path]:
         volumes = (volume for volume in self.point.volumes if volume in self.volumes)
-        root = {ROOT_DISK_KEY: self.layout.vm(self.vm.uuid).disk}
-        return root | {volume: self.layout.volume(volume) for volume in volumes}
+        root = {ROOT_DISK_KEY: self.disk_layout.vm(self.vm.uuid).disk}
+        return root | {volume: self.disk_layout.volume(volume) for volume in volumes}
 
     async def _unverified_disk(self, key: str) -> UnverifiedDisk:
         replica, disk = self.replica, self.point.disks[key]
@@ -168,6 +170,7 @@ class Promotion:
                 raise ReplicaDamagedError(directory / name, "is missing")
             sync_directory(destination.parent)
         state, files = boot.read(directory, self.point), self.layout.vm(self.vm.uuid)
+        make_directory(files.directory)
         nvram_tpm.write(files, state, secure_boot=self.vm.spec.secure_boot)
 
 

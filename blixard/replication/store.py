@@ -26,7 +26,6 @@ from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
     file_errors,
-    remove_directory,
 )
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
@@ -37,6 +36,7 @@ from blixard.replication import lending
 from blixard.replication.disks import ReplicaDisks
 from blixard.replication.health import ReplicaHealth
 from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
+from blixard.replication.locations import PoolLookup, ReplicaLocations, no_pools
 from blixard.replication.promotion import Promotion, PromotionPolicy, PromotionProgress, needs_copy
 from blixard.replication.replica import Replica
 from blixard.replication.verifying import scrub_step
@@ -67,7 +67,9 @@ class ReplicaStore:
         backend: Backend,
         image_path: Callable[[str], Path],
         policy: PromotionPolicy | None = None,
+        find_pool: PoolLookup = no_pools,
     ) -> None:
+        self._locations = ReplicaLocations(layout, find_pool)
         self._policy = policy or PromotionPolicy()
         self._layout = layout
         self._backend = backend
@@ -87,16 +89,37 @@ class ReplicaStore:
         :param interrupt: called when another task requests the lock. The callback should end the
             block early.
         """
+        async with self._lock(uuid, interrupt):
+            directory = await self._locations.directory(uuid)
+            yield Replica(ReplicaDisks(directory, self._backend, self._image_path))
+
+    @asynccontextmanager
+    async def _lock(
+        self, uuid: str, interrupt: Callable[[], None] = _do_nothing
+    ) -> AsyncIterator[None]:
         self._interrupts.get(uuid, _do_nothing)()
         async with self._locks.setdefault(uuid, asyncio.Lock()):
             self._interrupts[uuid] = interrupt
             try:
                 with file_errors("storing the replica"):
-                    yield Replica(
-                        ReplicaDisks(self._layout.replicas / uuid, self._backend, self._image_path)
-                    )
+                    yield
             finally:
                 del self._interrupts[uuid]
+
+    async def place(self, uuid: str, pool_id: str, *, unless: Callable[[], bool] = bool) -> None:
+        """Choose a replica's pool, or the data directory for ''. A replica elsewhere is removed.
+
+        :param unless: as in `remove`. A replica that is kept stays where it is.
+        """
+        with file_errors("reading the replica"):
+            if (await self._locations.pool_id(uuid) or "") == pool_id:
+                return
+        async with self._lock(uuid):
+            current = await self._locations.pool_id(uuid)
+            if current is None or (current != pool_id and not unless()):
+                await self._locations.remove(uuid)
+                self._damage.pop(uuid, None)
+                await self._locations.assign(uuid, pool_id)
 
     def is_busy(self, uuid: str) -> bool:
         """Return whether the replica is open, so that `open_replica` would interrupt its user."""
@@ -189,7 +212,7 @@ class ReplicaStore:
 
     async def _is_lent(self, uuid: str) -> bool:
         with suppress(ReplicaDamagedError), file_errors("reading the replica"):
-            index = await in_thread(partial(index_file.read, self._layout.replicas / uuid))
+            index = await in_thread(partial(index_file.read, await self._locations.directory(uuid)))
             return index.lent is not UNSET
         return False
 
@@ -200,15 +223,15 @@ class ReplicaStore:
 
     async def health(self, uuid: str) -> ReplicaHealth | None:
         """Return the health of a replica that can be scrubbed; None if incomplete or damaged."""
-        directory = self._layout.replicas / uuid
 
-        def read() -> ReplicaHealth | None:
+        def read(directory: Path) -> ReplicaHealth | None:
             index, health = index_file.read(directory), health_file.read(directory)
             usable = index.whole is not None and index.sealed is None and health.damage is None
             return health if usable and index.lent is UNSET else None
 
         with suppress(ReplicaDamagedError), file_errors("reading the replica"):
-            return None if uuid in self._damage else await in_thread(read)
+            directory = await self._locations.directory(uuid)
+            return None if uuid in self._damage else await in_thread(partial(read, directory))
         return None
 
     async def check(self, uuid: str, *, request_scrub: bool) -> None:
@@ -250,8 +273,8 @@ class ReplicaStore:
 
         :raises ReplicaDamagedError: if the replica is marked as damaged, or its index is corrupt.
         """
-        directory = self._layout.replicas / uuid
         with file_errors("reading the replica"):
+            directory = await self._locations.directory(uuid)
             self._raise_if_marked(directory, await in_thread(partial(health_file.read, directory)))
             return (await in_thread(partial(index_file.read, directory))).whole
 
@@ -260,11 +283,9 @@ class ReplicaStore:
 
         `unless` is called while the replica is locked. If it returns True, the replica is kept.
         """
-        async with self.open_replica(uuid) as replica:
+        async with self._lock(uuid):
             if not unless():
-                if await in_thread(replica.directory.exists):
-                    await in_thread(partial(index_file.remove_index, replica.directory))
-                await in_thread(partial(remove_directory, replica.directory))
+                await self._locations.remove(uuid)
                 self._damage.pop(uuid, None)
 
     async def promote(
@@ -275,6 +296,7 @@ class ReplicaStore:
         read_only: Collection[str] = (),
         may_verify_later: bool = False,
         progress: PromotionProgress | None = None,
+        pool: Layout | None = None,
     ) -> ReplicaCheckpoint:
         """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
@@ -288,6 +310,7 @@ class ReplicaStore:
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.
         :param read_only: the UUIDs of the volumes that the guest cannot write.
+        :param pool: the pool that gets the disks; None for the data directory.
         :param may_verify_later: whether the data may be left unread, if the policy allows that. The
             VM's directory then has the note of `blixard.replication.unverified`.
         :raises BlixardError: FAILED_PRECONDITION if there is no complete replica, it is damaged, or
@@ -303,7 +326,13 @@ class ReplicaStore:
             if replica.index.handed:
                 return point
             promotion = Promotion(
-                replica, point, vm, volumes, self._layout, progress or PromotionProgress()
+                replica,
+                point,
+                vm,
+                volumes,
+                self._layout,
+                pool or self._layout,
+                progress or PromotionProgress(),
             )
             if replica.index.sealed is None:
                 may_defer = may_verify_later and vm.uuid not in self._damage
@@ -316,6 +345,7 @@ class ReplicaStore:
 
     def full_read_reason(self, replica: Replica) -> str:
         """Return why a promotion would read all data of a loaded replica, or ''. Blocking."""
-        if replica.index.whole is not None and needs_copy(self._layout, replica.index.whole):
+        layout = Layout(replica.directory.parent.parent)
+        if replica.index.whole is not None and needs_copy(layout, replica.index.whole):
             return "the replicas are on a separate file system"
         return self._policy.full_check_reason(replica.health, time.time())

@@ -129,8 +129,9 @@ def guest_access_fields(
 def snapshot_fields(
     before: ClusterState, command: c.Command, body: c.CreateVmSnapshot | c.DeleteVmSnapshot
 ) -> tuple[str, ...]:
-    """Return the snapshot's name."""
-    return (f"snapshot={body.name}",)
+    """Return the snapshot's name, and whether the snapshot omits the memory."""
+    is_disk_only = isinstance(body, c.CreateVmSnapshot) and body.disk_only is True
+    return (f"snapshot={body.name}", *(("disk_only",) if is_disk_only else ()))
 
 
 def revert_fields(before: ClusterState, command: c.Command, body: c.RevertVm) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ from blixard.state.pools import disks
 from blixard.state.pools.disks import StoredDisk
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
+from blixard.state.vm.snapshots import snapshot_work_blocker
 from blixard.state.vm.streaming import streaming_blocker
 from blixard.state.vm.verification import is_verifying
 
@@ -54,7 +55,7 @@ def move_blocker(state: ClusterState, disk: StoredDisk, vm: VmRecord | None) -> 
 
 
 def _vm_blocker(state: ClusterState, vm: VmRecord) -> str:
-    if vm.kept_snapshots:
+    if vm.kept_snapshots and state.level < c.SNAPSHOT_DISKS_LEVEL:
         return "the VM has snapshots, which cannot move: delete them"
     if vm.report.saved is True:
         return "the VM has saved memory: start the VM"
@@ -64,6 +65,7 @@ def _vm_blocker(state: ClusterState, vm: VmRecord) -> str:
         permits.busy_message(state, vm)
         or clones.pending_clone_blocker(state, vm)
         or streaming_blocker(vm)
+        or snapshot_work_blocker(vm)
     )
 
 

@@ -49,6 +49,7 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
+from blixard.state.pools.replicas import requested_after_failover
 from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
@@ -240,8 +241,10 @@ def record_after_failover(
         # Drop any replica on the old node. Such a replica exists only if the VM had failed over to
         # that node earlier, and the node never finished promoting the replica.
         replace(vm, standbys=UNSET) if is_shared else replica_rules.without_replica(vm, vm.node),
-        spec=spec if is_shared else replace(spec, pool=""),
-        root_location=_location_after_failover(vm.location, is_shared=is_shared),
+        spec=spec
+        if is_shared
+        else replace(spec, pool=requested_after_failover(state, spec.pool, replica)),
+        root_location=_location_after_failover(vm.location, replica, is_shared=is_shared),
         cdrom_sha256=cdrom,
         drivers_sha256=drivers,
         node=replica.node,
@@ -265,6 +268,7 @@ def record_after_failover(
         reboot_revision=UNSET,
         action=UNSET,
         snapshots=vm.snapshots if keeps_snapshots else UNSET,
+        snapshot_scopes=vm.snapshot_scopes if keeps_snapshots else UNSET,
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,
@@ -273,11 +277,15 @@ def record_after_failover(
     )
 
 
-def _location_after_failover(old: DiskLocation, *, is_shared: bool) -> DiskLocation | UnsetType:
-    """Return a disk's new location. A promoted replica is in the node's data directory."""
+def _location_after_failover(
+    old: DiskLocation, replica: StandbyRecord, *, is_shared: bool
+) -> DiskLocation | UnsetType:
+    """Return a disk's new location. A promoted replica stays in its pool."""
     if is_shared:
         return moves.abandoned(old)
-    return UNSET if old == DiskLocation() else DiskLocation(turn=old.turn + 1)
+    if old == DiskLocation() and not replica.pool:
+        return UNSET
+    return DiskLocation(pool=replica.pool or "", turn=old.turn + 1)
 
 
 def _replicated_disks(
@@ -307,8 +315,12 @@ def transfer_to_replica(
     if not vm.location.is_shared:  # Shared disks lose no acknowledged write.
         new = generation_id.renewed(state, new)
     for volume in [state.volumes[name] for name in names]:
-        location = _location_after_failover(volume.location, is_shared=vm.location.is_shared)
-        pool = volume.pool if vm.location.is_shared else UNSET
+        location = _location_after_failover(
+            volume.location, replica, is_shared=vm.location.is_shared
+        )
+        pool = volume.pool
+        if not vm.location.is_shared:
+            pool = requested_after_failover(state, pool or "", replica) or UNSET
         relocated = replace(volume, pool=pool, file_location=location)
         state = replace(state, volumes=state.volumes.insert(volume.name, relocated))
     return vm_table.put(

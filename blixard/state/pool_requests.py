@@ -34,7 +34,7 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
         if old is None or old.requested_pool != disk.requested_pool:
             _check_destination(after, disk, field)
             if old is not None and vm is not None and disk.requested_pool != disk.location.pool:
-                _check_no_snapshots(vm, field)
+                _check_no_snapshots(after, vm, field)
         if old != disk:
             _check_tenant(before, after, disk, field)
     if vm is not None and vm.spec.protect.copies:
@@ -54,8 +54,8 @@ def _check_destination(state: ClusterState, disk: StoredDisk, field: str) -> Non
         raise Refused(Code.RESOURCE_EXHAUSTED, reason, field=field, reason=Reason.NODE_FULL)
 
 
-def _check_no_snapshots(vm: VmRecord, field: str) -> None:
-    if vm.kept_snapshots:
+def _check_no_snapshots(state: ClusterState, vm: VmRecord, field: str) -> None:
+    if vm.kept_snapshots and state.level < c.SNAPSHOT_DISKS_LEVEL:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         raise Refused(
             Code.FAILED_PRECONDITION,

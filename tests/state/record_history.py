@@ -168,6 +168,8 @@ async def storage_pools(node: InProcessNode) -> None:
     await node.call("PoolService/SetPool", r.SetPoolRequest(spec=spec))
     await node.apply("pooled", image="tiny")
     await node.wait("pooled", WaitCondition.DEFINED)
+    snapshot = r.CreateVmSnapshotRequest(name="pooled", snapshot="disks", disk_only=True)
+    await node.call("VmService/CreateVmSnapshot", snapshot)
     await node.apply("pooled", pool="nas")
     async for _ in node.node.consensus.watch():
         if (location := node.vm("pooled").location).pool and location.obsolete is None:
@@ -184,6 +186,8 @@ async def storage_pools(node: InProcessNode) -> None:
         pools.DropPool(name="unused"),
     ):
         await node.propose(body)
+    await node.apply("pooled", disks=(DiskSpec(volume="later", size_mib=1),))
+    await node.until(lambda: node.state.volumes["later"].settled)
 
 
 async def cluster_networks(node: InProcessNode) -> None:

@@ -11,7 +11,7 @@ import typer
 from blixard.cli.backup.jobs import show_jobs
 from blixard.cli.backup.options import BackupId, Name, Node, OptionalName, Store
 from blixard.cli.backup.stores import freed_line
-from blixard.cli.base.completion import vm_names
+from blixard.cli.base.completion import pool_names, vm_names
 from blixard.cli.base.failures import CommandError
 from blixard.cli.base.hints import hint_for
 from blixard.cli.base.options import TenantFilter, command
@@ -319,6 +319,15 @@ async def restore(
     ] = False,
     store: Store = "",
     node: Node = "",
+    pool: Annotated[
+        str,
+        typer.Option(
+            "--pool",
+            metavar="POOL",
+            help="Storage pool for all disks. Default: as in the replaced VM, or in the backup.",
+            autocompletion=pool_names,
+        ),
+    ] = "",
     tenant: Annotated[
         str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
     ] = "",
@@ -350,6 +359,7 @@ async def restore(
         host_is_off=host_is_off,
         from_node=from_node,
         keep_identity=keep_identity,
+        pool=pool,
         without_user_data=without_user_data,
         networks=network or (),
         power=Power.RUNNING if start else Power.STOPPED,
@@ -405,6 +415,15 @@ async def restore_disk(
     ] = "",
     store: Store = "",
     node: Node = "",
+    pool: Annotated[
+        str,
+        typer.Option(
+            "--pool",
+            metavar="POOL",
+            help="Storage pool of the new volume. Default: the node's data directory.",
+            autocompletion=pool_names,
+        ),
+    ] = "",
     tenant: Annotated[
         str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
     ] = "",
@@ -425,6 +444,7 @@ async def restore_disk(
             name,
             volume,
             disk=disk,
+            pool=pool,
             backup=backup,
             store=store,
             node=node,

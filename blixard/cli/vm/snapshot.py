@@ -40,6 +40,9 @@ async def create(
     name: Name,
     snapshot: NewSnapshot,
     description: Annotated[str, typer.Option(metavar="TEXT", help="Free-form description.")] = "",
+    disk_only: Annotated[
+        bool, typer.Option("--disk-only", help="Omit the memory, so that the guest is not paused.")
+    ] = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
@@ -50,10 +53,13 @@ async def create(
 
     Examples:
         blixard vm snapshot create web1 before-upgrade
+        blixard vm snapshot create web1 nightly --disk-only
     """
     session.vm = name
     with spinner(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
-        created = await session.client.create_snapshot(name, snapshot, description=description)
+        created = await session.client.create_snapshot(
+            name, snapshot, description=description, disk_only=disk_only
+        )
         if wait:
             reply = await session.client.wait_snapshot(
                 name, snapshot, timeout_seconds=effective_timeout(wait_timeout)
@@ -156,7 +162,7 @@ def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
             (
                 snapshot.name,
                 snapshot.state.value,
-                f"{snapshot.power.value}, with memory" if snapshot.memory else snapshot.power.value,
+                _content(snapshot),
                 format_mib(snapshot.disk_mib) if snapshot.disk_mib else "",
                 format_time(snapshot.created_at_ms),
                 snapshot.message or snapshot.description,
@@ -164,6 +170,13 @@ def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
             for snapshot in snapshots
         ),
     )
+
+
+def _content(snapshot: VmSnapshot) -> str:
+    parts = ["disks only" if snapshot.disk_only else snapshot.power.value]
+    if snapshot.memory:
+        parts.append("with memory")
+    return ", ".join((*parts, *(f"without {volume}" for volume in snapshot.later_volumes)))
 
 
 def _memory_suffix(snapshot: VmSnapshot) -> str:

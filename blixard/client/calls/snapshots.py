@@ -10,9 +10,16 @@ from blixard.model.vm import Power, Vm, VmSnapshot
 class SnapshotCalls(Calls):
     """AsyncClient's methods for snapshots."""
 
-    async def create_snapshot(self, vm: str, snapshot: str, *, description: str = "") -> VmSnapshot:
-        """Request a snapshot of a VM. Use `wait_snapshot` to wait until it is ready."""
-        request = r.CreateVmSnapshotRequest(name=vm, snapshot=snapshot, description=description)
+    async def create_snapshot(
+        self, vm: str, snapshot: str, *, description: str = "", disk_only: bool = False
+    ) -> VmSnapshot:
+        """Request a snapshot of a VM. Use `wait_snapshot` to wait until it is ready.
+
+        `disk_only` omits the memory of a guest that is on.
+        """
+        request = r.CreateVmSnapshotRequest(
+            name=vm, snapshot=snapshot, description=description, disk_only=disk_only
+        )
         reply = await self._unary(request, r.VmSnapshotReply)
         return present(reply.snapshot, "snapshot")
 

@@ -104,6 +104,7 @@ class VmBackupCalls(Calls):
         from_node: str = "",
         new_labels: Mapping[str, str] | None = None,
         drop_labels: Sequence[str] = (),
+        pool: str = "",
         progress: Progress | None = None,
         on_backup: Callable[[str], None] | None = None,
     ) -> Vm:
@@ -118,6 +119,7 @@ class VmBackupCalls(Calls):
         The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
         omit; ``*`` omits all of them.
 
+        :param pool: the storage pool for all disks.
         :param host_is_off: with `replace`, confirms that the VM's host is powered off. The VM is
             then restored on `node`.
         :param from_node: the node whose host is off. The call fails if the VM is on a different
@@ -133,6 +135,7 @@ class VmBackupCalls(Calls):
             keep_identity=keep_identity,
             without_user_data=without_user_data,
             networks=tuple(networks),
+            pool=pool,
             power=power,
             tenant=tenant,
             dry_run=dry_run,
@@ -162,6 +165,7 @@ class VmBackupCalls(Calls):
         node: str = "",
         tenant: str = "",
         dry_run: bool = False,
+        pool: str = "",
         progress: Progress | None = None,
     ) -> r.RestoreVmDiskProgress:
         """Restore one disk of a backup of `name` into the new volume `volume`.
@@ -169,7 +173,9 @@ class VmBackupCalls(Calls):
         `disk` names a volume in the backup; empty selects the root disk. The result has the new
         volume and the ID of the backup.
         """
-        request = r.RestoreVmDiskRequest(name, backup, store, node, disk, volume, tenant, dry_run)
+        request = r.RestoreVmDiskRequest(
+            name, backup, store, node, disk, volume, tenant, dry_run, pool
+        )
         last = None
         async with aclosing(self._stream_items(request, r.RestoreVmDiskProgress)) as items:
             async for item in items:

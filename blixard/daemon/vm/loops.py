@@ -100,7 +100,9 @@ class VmLoops:
             volumes=VolumeFiles(backend, pools),
             pools=pools,
             permits=self._permits,
-            replicas=ReplicaStore(layout, backend, images.path, promotion_policy),
+            replicas=ReplicaStore(
+                layout, backend, images.path, promotion_policy, pools.find_layout
+            ),
             fencing=fencing,
         )
         fencing.watch_work(lambda uuid: ports.vm_locks.lock(uuid).locked())

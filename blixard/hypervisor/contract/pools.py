@@ -40,7 +40,8 @@ class PoolBackend(Protocol):
 
         After an error or a cancellation, the state is unknown. Call this method again with
         `may_start` set to False, and the result then has one of the two meanings above. The copy of
-        an active guest's disk has no snapshots, and may have lost its checkpoints.
+        an active guest's disk may have lost its checkpoints. The copy has the disk's snapshots, so
+        call `relocate_snapshots` once the move is committed.
         """
 
     async def finish_disk_move(self, uuid: str, directory: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Protocol
 
 import msgspec
@@ -37,8 +38,19 @@ class SnapshotBackend(Protocol):
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
         """Return the domain's complete snapshots, sorted by name."""
 
-    async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
-        """Take a snapshot unless it exists. The guest is paused while the snapshot is taken.
+    async def snapshot_create(
+        self,
+        uuid: str,
+        name: str,
+        description: str,
+        *,
+        disk_only: bool = False,
+        quiesce: bool = True,
+    ) -> None:
+        """Take a snapshot unless it exists. The guest is paused while its memory is written.
+
+        :param disk_only: omit the memory. The result is like a snapshot of a stopped guest.
+        :param quiesce: for `disk_only`, whether the guest agent freezes the file systems.
 
         Raises RESOURCE_EXHAUSTED if the disk is full, in which case the guest resumes without a
         snapshot. Raises FAILED_PRECONDITION if the hypervisor refuses the snapshot.
@@ -61,8 +73,15 @@ class SnapshotBackend(Protocol):
         All later changes are lost. If memory is restored, `run` selects running or paused; None
         keeps the snapshot's state. Without memory, the domain is off afterwards. A guest that
         resumes with a generation ID device sees `generation_uuid`, unless that is empty.
+        A volume that was attached after the snapshot keeps its data, but leaves the definition.
 
         Raises NOT_FOUND for an unknown snapshot, without changing anything.
+        """
+
+    async def relocate_snapshots(self, uuid: str, paths: Mapping[str, str]) -> None:
+        """Make the snapshots refer to the disks' files after a move, if the domain exists.
+
+        :param paths: the file of each volume by name, and of the root disk under ''.
         """
 
     async def restore_snapshots(self, uuid: str, directory: str) -> None:

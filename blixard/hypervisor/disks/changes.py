@@ -106,6 +106,12 @@ async def delete_snapshot(path: Path, name: str) -> None:
             raise
 
 
+async def rebuild_reference_counts(path: Path) -> None:
+    """Durably derive a file's reference counts from its tables, and check the result."""
+    async with lend_to_sandbox(path, image_sandbox()) as fd:
+        await _run(path, ("check", "-q", "-r", "all", qcow2_without_backing(fd)), fd)
+
+
 async def _run_snapshot_command(path: Path, option: str, name: str) -> None:
     async with lend_to_sandbox(path, image_sandbox()) as fd:
         await _run(path, ("snapshot", "-q", option, name, qcow2_without_backing(fd)), fd)

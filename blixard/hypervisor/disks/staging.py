@@ -3,12 +3,15 @@
 The staging directory is next to the VM directories, so one rename turns it into the VM's directory.
 Volumes may be on another file system, so they are written next to their final paths. They are
 renamed into place before the VM is added to the cluster state, so that no control loop finds a
-volume without its file. The staging directory has an empty marker file for each volume, so that the
-volumes can be removed if the VM is never created.
+volume without its file. The staging directory has a marker file for each volume, so that the
+volumes can be removed if the VM is never created. A root disk in a storage pool has a marker too,
+and a second staging directory in that pool. A marker holds the directory of the disk's pool, and is
+empty for the data directory.
 """
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Collection
 from pathlib import Path
@@ -31,6 +34,7 @@ Once the directory is complete, the node proposes the Raft command that creates 
 files must be kept while that command may still be applied, which is no longer than this time.
 """
 _PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
+_ROOT_MARKER = "root.pool"
 
 
 class Staging:
@@ -44,11 +48,25 @@ class Staging:
         self.files = VmFiles(vms / f"{_PREFIX}{id_}")
         self._layout = Layout(vms.parent)
 
-    def add_volume(self, uuid: str) -> Path:
+    def add_root_disk(self, pool: Layout) -> Path:
+        """Record the root disk's pool or data directory, and return the path to write it to."""
+        if pool.vms != self._layout.vms:
+            self._write_marker(self.files.directory / _ROOT_MARKER, pool)
+        files = pool.vm(self.files.directory.name)
+        make_directory(files.directory)
+        return files.disk
+
+    def add_volume(self, uuid: str, pool: Layout | None = None) -> Path:
         """Record a volume, and return the path to write it to."""
-        write_private(self._volume_marker(uuid), b"")
-        make_directory(self._layout.volumes)
-        return partial_path(self._layout.volume(uuid))
+        self._write_marker(self._volume_marker(uuid), pool or self._layout)
+        make_directory(self._volume_path(uuid).parent)
+        return partial_path(self._volume_path(uuid))
+
+    def uses(self, pool: Layout) -> bool:
+        """Return whether a disk is staged in a pool. Does not touch the pool."""
+        volumes = map(self._volume_marker, self._volumes(self.files))
+        pools = map(self._read_marker, (self.files.directory / _ROOT_MARKER, *volumes))
+        return any(used is not None and used.vms == pool.vms for used in pools)
 
     def create(self) -> None:
         """Create the staging directory."""
@@ -57,14 +75,16 @@ class Staging:
     def finish(self) -> None:
         """Rename the volumes into place and mark the staging directory as complete."""
         for uuid in self._volumes(self.files):
-            commit_partial(self._layout.volume(uuid))
+            commit_partial(self._volume_path(uuid))
         write_private(self.files.directory / _COMPLETE_MARKER, self.id.encode())
 
     def discard(self, keep_uuids: Collection[str] = ()) -> None:
         """Remove all staged files, except the volumes whose UUIDs are in `keep_uuids`."""
         for uuid in self._volumes(self.files):
             if uuid not in keep_uuids:
-                remove_volume(self._layout.volume(uuid))
+                remove_volume(self._volume_path(uuid))
+        if (in_pool := self._pool_directory()) is not None:
+            remove_directory(in_pool)
         remove_directory(self.files.directory)
 
     def is_awaiting_handover(self) -> bool:
@@ -72,7 +92,17 @@ class Staging:
         return (self.files.directory / _COMPLETE_MARKER).exists()
 
     def hand_over(self, vm_files: VmFiles) -> None:
-        """Rename the staging directory to the directory of a VM that has no files yet."""
+        """Rename the staging directory to the directory of a VM that has no files yet.
+
+        A root disk in a pool replaces the VM's earlier files in that pool.
+        """
+        if (in_pool := self._pool_directory()) is not None:
+            destination = in_pool.with_name(vm_files.directory.name)
+            if in_pool.exists():
+                remove_directory(destination)
+                in_pool.rename(destination)
+            sync_directory(destination.parent)
+            (self.files.directory / _ROOT_MARKER).unlink()
         for uuid in self._volumes(self.files):
             self._volume_marker(uuid).unlink()
         self.files.directory.rename(vm_files.directory)
@@ -82,6 +112,21 @@ class Staging:
         """Return whether the VM's directory came from this restore."""
         marker = vm_files.directory / _COMPLETE_MARKER
         return marker.exists() and marker.read_bytes() == self.id.encode()
+
+    def _pool_directory(self) -> Path | None:
+        pool = self._read_marker(self.files.directory / _ROOT_MARKER)
+        return None if pool is None else pool.vms / self.files.directory.name
+
+    def _volume_path(self, uuid: str) -> Path:
+        return (self._read_marker(self._volume_marker(uuid)) or self._layout).volume(uuid)
+
+    def _write_marker(self, marker: Path, pool: Layout) -> None:
+        write_private(marker, b"" if pool.vms == self._layout.vms else bytes(pool.vms.parent))
+
+    @staticmethod
+    def _read_marker(marker: Path) -> Layout | None:
+        content = marker.read_bytes() if marker.exists() else b""
+        return Layout(Path(os.fsdecode(content))) if content else None
 
     def _volume_marker(self, uuid: str) -> Path:
         return self.files.directory / f"{_VOLUME}{uuid}.qcow2"

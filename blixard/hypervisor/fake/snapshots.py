@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from blixard.hypervisor.contract.snapshots import (
     check_snapshot_name,
 )
 from blixard.hypervisor.fake.domains import FakeDomains
+from blixard.hypervisor.fake.migration import relocate_snapshot
 from blixard.hypervisor.fake.snapshot_files import POWER_BY_STATE, StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import nvram_tpm
@@ -40,10 +42,18 @@ class FakeSnapshots(FakeDomains):
             for _, snapshot in sorted(snapshots.items())
         )
 
-    async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
+    async def snapshot_create(
+        self,
+        uuid: str,
+        name: str,
+        description: str,
+        *,
+        disk_only: bool = False,
+        quiesce: bool = True,
+    ) -> None:
         check_snapshot_name(name)
         self._begin_call("snapshot_create", check_uuid(uuid))
-        await self._serial.run(uuid, self._create(uuid, name, description))
+        await self._serial.run(uuid, self._create(uuid, name, description, disk_only))
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
         check_snapshot_name(name)
@@ -62,17 +72,29 @@ class FakeSnapshots(FakeDomains):
         self._begin_call("snapshot_revert", check_uuid(uuid))
         await self._serial.run(uuid, self._revert(uuid, name, run, generation_uuid))
 
+    async def relocate_snapshots(self, uuid: str, paths: Mapping[str, str]) -> None:
+        self._begin_call("relocate_snapshots", check_uuid(uuid))
+        for snapshot in (await asyncio.to_thread(self._snapshot_files.load, uuid)).values():
+            old = snapshot.record.domain
+            disks = tuple(replace(disk, path=paths.get(disk.name, disk.path)) for disk in old.disks)
+            new = replace(old, overlay=replace(old.overlay, path=paths[""]), disks=disks)
+            if new != old:
+                relocated = relocate_snapshot(snapshot, new)
+                await asyncio.to_thread(self._snapshot_files.save, uuid, relocated)
+
     async def restore_snapshots(self, uuid: str, directory: str) -> None:
         self._begin_call("restore_snapshots", check_uuid(uuid))
         if uuid in self._records:
             await asyncio.to_thread(VmFiles(Path(directory)).snapshot_note.unlink, missing_ok=True)
 
-    async def _create(self, uuid: str, name: str, description: str) -> None:
+    async def _create(self, uuid: str, name: str, description: str, disk_only: bool) -> None:
         record = self._require_record(uuid)
         if name in await asyncio.to_thread(self._snapshot_files.load, uuid):
             return
         await self.reader_lock.end(uuid, "a snapshot is being taken")
         overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
+        if disk_only:
+            record = replace(record, state=DomainState.STOPPED, booted=None)
         snapshot = StoredSnapshot(
             name=name,
             description=description,

@@ -43,7 +43,7 @@ class FakeStreaming(FakeDomains):
 
     async def _end_streaming(self, uuid: str, resume_after_error: bool) -> None:
         record = self._require_record(uuid)
-        files = VmFiles(Path(record.domain.directory))
+        files = VmFiles(Path(record.domain.directory), Path(record.domain.overlay.path))
         await asyncio.to_thread(streaming_disk.commit, files)
         await asyncio.to_thread((files.directory / SOCKET_NAME).unlink, missing_ok=True)
         local = replace(record.domain.overlay, is_streamed=False)

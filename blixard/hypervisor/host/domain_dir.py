@@ -60,19 +60,21 @@ async def remove_storage(directory: str) -> None:
 
 async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExitStack) -> None:
     directory = Path(domain.directory)
+    files = VmFiles(directory, Path(domain.overlay.path))
     if await asyncio.to_thread(make_directory, directory):
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if Path(domain.overlay.path).parent != directory:
         await asyncio.to_thread(_prepare_pool, domain)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
+        undo.push_async_callback(_unlink, str(files.streaming_disk))
         # Check `must_exist` only after `make_overlay` has run. If the check came first, the disk
         # could be removed right after the check, and `make_overlay` would replace it with an empty
         # disk.
         if domain.overlay.must_exist:
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.overlay.is_streamed:
-        await asyncio.to_thread(streaming_disk.begin, VmFiles(directory))
+        await asyncio.to_thread(streaming_disk.begin, files)
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 

@@ -7,6 +7,7 @@
         <uuid>/                a VM's directory, removed with the VM
           root.qcow2           the root disk: an overlay on the image
           streaming.qcow2      the root disk while the node is still fetching its base image
+          streaming.note       that file is in a storage pool, beside the root disk
           switch.*             exist while that disk switches to the fetched image;
                                see blixard.hypervisor.host.streaming_disk
           overlay-<disk>       a running guest's changed blocks, during a migration to a node that
@@ -38,6 +39,7 @@
         boot-<epoch>.state     copies of the files that another node needs for a failover from a
         snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
+      standby/<uuid>/          a replica, in a local pool; see blixard.replication.locations
       nodes/<node>.<token>     lets other nodes verify that they mount the same file system
       nodes/<node>.lock        lets other nodes verify that they see this node's file locks
       images.note              the image directory that the disks of a shared pool refer to
@@ -99,7 +101,7 @@ class VmFiles:
 
     base_note = _File("base.note")
     move_note = _File("move.note")
-    streaming_disk = _File("streaming.qcow2")
+    streaming_note = _File("streaming.note")
     switch_note = _File("switch.note")
     switch_scratch = _File("switch.scratch")
     merge_note = _File(_MERGE_NOTE)
@@ -114,6 +116,11 @@ class VmFiles:
     def __init__(self, directory: Path, disk: Path | None = None) -> None:
         self.directory = directory
         self.disk = disk or directory / "root.qcow2"
+
+    @property
+    def streaming_disk(self) -> Path:
+        """The root disk while its base image is streamed. A hard link needs one file system."""
+        return self.disk.with_name("streaming.qcow2")
 
     def overlay(self, disk: Path) -> Path:
         """Return the path of the temporary overlay on a running guest's root disk or volume."""

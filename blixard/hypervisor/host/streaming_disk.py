@@ -17,20 +17,26 @@ from __future__ import annotations
 from contextlib import suppress
 
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.host.files import partial_path
+from blixard.hypervisor.host.files import partial_path, write_private
 from blixard.hypervisor.host.layout import VmFiles
 
 
 def is_streaming(files: VmFiles) -> bool:
-    """Return whether the root disk streams its base image, or is switching to the local file."""
-    return files.streaming_disk.exists() or files.switch_note.exists()
+    """Return whether the root disk streams its base image, or is switching to the local file.
+
+    Reads only the VM's directory, because the mount of the disk's pool may hang.
+    """
+    signs = VmFiles(files.directory).streaming_disk, files.streaming_note, files.switch_note
+    return any(path.exists() for path in signs)
 
 
 def begin(files: VmFiles) -> None:
     """Make an existing root disk a streaming disk, unless it already is one."""
     with suppress(FileExistsError):
         files.streaming_disk.hardlink_to(files.disk)
-        sync_directory(files.directory)
+        sync_directory(files.disk.parent)
+    if files.disk.parent != files.directory:
+        write_private(files.streaming_note, b"")
 
 
 def has_copy(files: VmFiles) -> bool:
@@ -45,10 +51,11 @@ def discard_copy(files: VmFiles) -> None:
         link.unlink(missing_ok=True)
         link.hardlink_to(files.streaming_disk)
         link.rename(files.disk)
-        sync_directory(files.directory)
+        sync_directory(files.disk.parent)
 
 
 def commit(files: VmFiles) -> None:
     """Durably make `files.disk` the file that holds the guest's data."""
-    files.streaming_disk.unlink(missing_ok=True)
-    sync_directory(files.directory)
+    for path in (files.streaming_disk, files.streaming_note):
+        path.unlink(missing_ok=True)
+        sync_directory(path.parent)

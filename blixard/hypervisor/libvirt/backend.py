@@ -210,6 +210,7 @@ class LibvirtBackend:
         self.snapshot_create = snapshots.snapshot_create
         self.snapshot_delete = snapshots.snapshot_delete
         self.snapshot_revert = snapshots.snapshot_revert
+        self.relocate_snapshots = snapshots.relocate_snapshots
         self.record_revert = snapshots.record_revert
 
     def _bind_checkpoints(self, checkpoints: CheckpointCalls) -> None:

@@ -14,6 +14,7 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.disks.clone import allocated_bytes, check_free_space
 from blixard.hypervisor.disks.move import copy_idle_disk
 from blixard.hypervisor.disks.overlay import create_overlay, read_header
+from blixard.hypervisor.disks.snapshot_copy import copy_snapshots
 from blixard.hypervisor.disks.volume_files import create_volume
 from blixard.hypervisor.host.check import check_path, check_uuid
 from blixard.hypervisor.host.files import file_errors, make_directory
@@ -64,7 +65,8 @@ class PoolCalls:
             if not state.is_open:
                 await self.exports.release_files(move.uuid, _REASON)
                 return await copy_idle_disk(move, on_progress)
-            await _create_target(move)
+            if not await _create_target(move, on_progress):
+                return False
             await self._call(move, partial(block_copy.start, activate=activate_disks))
             state = await self._call(move, block_copy.inspect)
         is_cancelled = False
@@ -89,18 +91,24 @@ class PoolCalls:
         return await self.client.guest_pool.call(f"move a disk of domain {move.uuid}", call)
 
 
-async def _create_target(move: DiskMove) -> None:
+async def _create_target(move: DiskMove, on_progress: ProgressCallback) -> bool:
+    """Create the file for the block copy, with the disk's snapshots. Return False if cancelled."""
     source, target = Path(move.source), Path(move.target)
 
-    def prepare() -> int:
+    def prepare() -> tuple[int, bool]:
         make_directory(target.parent)
-        check_free_space(target.parent, allocated_bytes(source), 0)
-        header = read_header(source)
+        used_bytes, header = allocated_bytes(source), read_header(source)
         assert header is not None, "`allocated_bytes` has found the file"
-        return header.size_bytes
+        # In the copy, the current content shares no clusters with the snapshots.
+        unshared_bytes = min(used_bytes, header.size_bytes) if header.snapshots else 0
+        check_free_space(target.parent, used_bytes + unshared_bytes, 0)
+        return header.size_bytes, bool(header.snapshots)
 
-    size_bytes = await asyncio.to_thread(prepare)
+    size_bytes, has_snapshots = await asyncio.to_thread(prepare)
+    if has_snapshots:
+        return await copy_snapshots(source, target, on_progress)
     if move.overlay is None:
         await create_volume(target, size_bytes)
     else:
         await create_overlay(move.overlay, size_bytes)
+    return True

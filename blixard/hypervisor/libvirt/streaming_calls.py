@@ -27,6 +27,7 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.definitions import query_mark
 from blixard.hypervisor.libvirt.domain.base_switch import BaseSwitch
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.shared_disks import process_owner
@@ -57,7 +58,12 @@ class StreamingCalls:
 
     async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:
         check_uuid(uuid)
-        files = VmFiles(Path(check_path("overlay.path", overlay.path)).parent)
+        disk = Path(check_path("overlay.path", overlay.path))
+        mark = await self.client.connection.call(
+            f"look up domain {uuid}",
+            lambda connect: query_mark(require_managed(connect, uuid, self.client.owner)),
+        )
+        files = VmFiles(Path(mark.directory) if mark and mark.directory else disk.parent, disk)
         with file_errors(f"switching {overlay.path} to its local base image"):
             return await self.client.serial.run(
                 uuid, self._end_streaming(uuid, overlay, files, resume_after_error)
@@ -114,7 +120,7 @@ class StreamingCalls:
 def _copy_size(files: VmFiles) -> int:
     """Return the virtual size for the copy. Raises RESOURCE_EXHAUSTED if the copy would not fit."""
     needed = files.streaming_disk.stat().st_blocks * 512
-    if needed > (free := shutil.disk_usage(files.directory).free):
+    if needed > (free := shutil.disk_usage(files.disk.parent).free):
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
             f"copying the root disk needs {format_bytes(needed)}, but {format_bytes(free)} are "

@@ -194,6 +194,12 @@ POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
 NODE_HEALTH_LEVEL = 19
 """Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
+SNAPSHOT_DISKS_LEVEL = 19
+"""Feature level that adds disk-only snapshots, and new volumes and disk moves despite snapshots."""
+POOL_RESTORES_LEVEL = 19
+"""Feature level from which a restore writes the disks directly into their pools."""
+POOL_REPLICAS_LEVEL = 19
+"""Feature level from which a replica can be in a local pool."""
 BACKGROUND_VERIFICATION_LEVEL = 19
 """Feature level from which a promoted replica can be verified after the guest has started."""
 
@@ -359,6 +365,7 @@ class CreateVmSnapshot(Value, frozen=True, tag="create_vm_snapshot"):
     expect_revision: int
     name: str
     description: str = ""
+    disk_only: bool | UnsetType = UNSET
 
 
 class DeleteVmSnapshot(Value, frozen=True, tag="delete_vm_snapshot"):

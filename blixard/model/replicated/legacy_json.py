@@ -15,6 +15,7 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"expect_revision":0}',
     b',"wait_for_move":false}',
     b',"pool":""}',
+    b',"disk_only":false}',
     b',"newest_first":false,"limit":0}',
     b',"native_tls":""}',
     b',"probe_target":""}',

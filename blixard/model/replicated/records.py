@@ -27,7 +27,7 @@ from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.secret import Sealed
-from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
+from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, SnapshotScope
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmState
@@ -89,7 +89,8 @@ class Restoring(Value, frozen=True):
     `revision` is the revision of the VM being replaced; 0 for a new VM. `volumes` are the UUIDs of
     the volumes being replaced. `host_is_off` is True if the VM being replaced is on another node,
     and an operator has confirmed that this other host is off. It is UNSET otherwise (always UNSET
-    before INTEGRITY_LEVEL).
+    before INTEGRITY_LEVEL). `in_pools` is True if the disks were written into their pools, and
+    UNSET if all files are in the data directory.
     """
 
     id: str
@@ -98,6 +99,7 @@ class Restoring(Value, frozen=True):
     revision: int = 0
     volumes: tuple[str, ...] = ()
     host_is_off: bool | UnsetType = UNSET
+    in_pools: bool | UnsetType = UNSET
 
 
 class VmRecord(Value, frozen=True):
@@ -214,6 +216,7 @@ class VmRecord(Value, frozen=True):
     live_change: LiveChange | UnsetType = UNSET
     awaited_addresses: tuple[str, ...] | UnsetType = UNSET
     generation_uuid: str | UnsetType = UNSET
+    snapshot_scopes: dict[str, SnapshotScope] | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:
@@ -301,6 +304,10 @@ class VmRecord(Value, frozen=True):
         """The oldest config revision that a running guest may use without needing a restart."""
         needed = self.reboot_revision
         return self.config_revision if isinstance(needed, UnsetType) else needed
+
+    def snapshot_scope(self, name: str) -> SnapshotScope:
+        """Return what the snapshot with that name omits."""
+        return (self.snapshot_scopes or {}).get(name, SnapshotScope())
 
     @property
     def kept_snapshots(self) -> tuple[SnapshotRecord, ...]:

@@ -53,6 +53,17 @@ class SnapshotRecord(Value, frozen=True):
         return self.power is not Power.STOPPED
 
 
+class SnapshotScope(Value, frozen=True):
+    """What a snapshot omits. Stored beside the `SnapshotRecord`, which has no room for more fields.
+
+    :param disk_only: the snapshot omits the memory, even if the guest is on.
+    :param later_volumes: the VM's volumes that were attached after the snapshot.
+    """
+
+    disk_only: bool = False
+    later_volumes: tuple[str, ...] = ()
+
+
 class RevertOrder(Value, frozen=True):
     """A request to revert a VM to `snapshot`, which accompanies the power action REVERT.
 

@@ -7,12 +7,16 @@ from blixard.model.vm import Power, Vm, VmSnapshot
 
 
 class CreateVmSnapshotRequest(Value, frozen=True):
-    """`dry_run` returns the reply that the call would get, and changes nothing."""
+    """`dry_run` returns the reply that the call would get, and changes nothing.
+
+    `disk_only` omits the memory of a guest that is on.
+    """
 
     name: str = ""
     snapshot: str = ""
     description: str = ""
     dry_run: bool = False
+    disk_only: bool = False
 
 
 class DeleteVmSnapshotRequest(Value, frozen=True):

@@ -129,6 +129,9 @@ class RestoreVmRequest(Value, frozen=True):
 
     The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
     omit; ``*`` omits all of them.
+
+    `pool` is the storage pool for all disks. Empty keeps the pools of a replaced VM, and otherwise
+    uses the backup's pool.
     """
 
     name: str = ""
@@ -147,6 +150,7 @@ class RestoreVmRequest(Value, frozen=True):
     from_node: str = ""
     new_labels: dict[str, str] = {}
     drop_labels: tuple[str, ...] = ()
+    pool: str = ""
 
 
 class RestoreVmProgress(Value, frozen=True):
@@ -164,7 +168,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
 
     `name` and `backup` select the backup as in RestoreVmRequest. `disk` is the name of a volume in
     the backup; empty selects the root disk. `tenant` owns the new volume; empty uses the backup's
-    tenant.
+    tenant. `pool` is the new volume's storage pool.
     """
 
     name: str = ""
@@ -175,6 +179,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
     volume: str = ""
     tenant: str = ""
     dry_run: bool = False
+    pool: str = ""
 
 
 class RestoreVmDiskProgress(Value, frozen=True):

@@ -128,6 +128,7 @@ async def split_source(
         disks={key: DiskFile(file="", size_bytes=size) for key, size in sizes.items()},
     )
     files = {_disk_key(path): Path(file) for path, file in split.files.items()}
+    await ports.replicas.place(vm.uuid, ports.pools.id_of(vm.location.pool))
     size_bytes = await ports.replicas.create_from_disks(vm.uuid, point, files, boot_state)
     record = StandbyRecord(
         node=ports.node,
@@ -136,6 +137,7 @@ async def split_source(
         epoch=point.epoch,
         size_bytes=size_bytes,
         volumes=point.volumes,
+        pool=vm.location.pool or UNSET,
     )
     return replace(plan, reversed=record)
 

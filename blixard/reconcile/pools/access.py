@@ -153,6 +153,21 @@ class PoolAccess:
                     message = f"{disk.description} has changed its node or its pool"
                     raise BlixardError(Code.CONFLICT, message)
 
+    def id_of(self, name: str) -> str:
+        """Return a pool's ID; '' for the data directory or an unknown pool."""
+        pool = self._state().pools.get(name)
+        return "" if pool is None else pool.id
+
+    async def find_layout(self, pool_id: str) -> Layout | None:
+        """Implement `blixard.replication.locations.PoolLookup`."""
+        paths = self.paths
+        for name, pool in paths.state.pools.items():
+            if pool.id == pool_id and pool.spec.includes(self._node):
+                if reason := await self.blocker([name]):
+                    raise BlixardError(Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS)
+                return paths.layout(name)
+        return None
+
     async def available_layouts(self, *, with_shared: bool = False) -> list[Layout]:
         """Return the directory layouts of the pools that this node can use now.
 

@@ -31,6 +31,7 @@ from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
 from blixard.scheduler.replication.targets import choose_replica_nodes
 from blixard.state.liveness import unreachable_since
+from blixard.state.pools.replicas import replica_pool
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.verification import is_verifying
 
@@ -182,8 +183,12 @@ class Replicator:
         return wake_at
 
     def _latest_record(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
-        unreported = self._replica_states[node].latest_record
-        return unreported or vm.standby_on(node) or StandbyRecord(node=node, size_bytes=size_bytes)
+        replica_state, recorded = self._replica_states[node], vm.standby_on(node)
+        if recorded is None:  # An earlier replica there may have been lost with its pool.
+            replica_state.latest_record = None
+            pool = replica_pool(self._ports.vms.state(), vm, node)
+            return StandbyRecord(node=node, size_bytes=size_bytes, pool=pool or UNSET)
+        return replace(replica_state.latest_record or recorded, pool=recorded.pool)
 
     def _start_due_updates(self, vm: VmRecord) -> float:
         """Start the replica updates that are due, and return the loop time when the next is due."""

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import structlog
@@ -22,6 +22,7 @@ from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.receiving import receive
+from blixard.state.pools.replicas import replica_pool
 
 _log = structlog.get_logger(__name__)
 
@@ -49,6 +50,7 @@ class ReplicationTargetLoop:
         self._tasks: list[asyncio.Task[None]] = []
         self._transfers: dict[asyncio.Task[None], ReplicationConnection] = {}
         self._closed = False
+        self._has_failed = False
         self._awaits_migration = False  # A migration may delay the removal of a replica.
 
     def start(self) -> None:
@@ -77,6 +79,9 @@ class ReplicationTargetLoop:
     async def _admit(self, peer: str, uuid: str, epoch: int) -> ConnectionHandler:
         await self._catch_up()
         self._check_permit(peer, uuid, epoch)
+        ports, state = self._ports, self._ports.state()
+        pool_id = ports.pools.id_of(replica_pool(state, state.vms[uuid], ports.node))
+        await ports.replicas.place(uuid, pool_id, unless=partial(self._is_recorded_complete, uuid))
         return partial(self._serve, peer, uuid, epoch)
 
     async def _catch_up(self) -> None:
@@ -174,16 +179,26 @@ class ReplicationTargetLoop:
     async def _run(self) -> None:
         while True:
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
+            self._has_failed = False
             try:
                 await self._remove_obsolete_replicas()
                 await self._report_lost_replicas()
-                seconds = RESYNC_SECONDS
+                seconds = RETRY_SECONDS if self._has_failed else RESYNC_SECONDS
             except BlixardError as error:
                 _log.warning("failed to reconcile the replicas on this node", error=str(error))
                 seconds = RETRY_SECONDS
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
                     await self._wakeup.wait()
+
+    @contextmanager
+    def _continue_after_error(self, uuid: str) -> Iterator[None]:
+        """Retry one replica later, so that an unavailable pool does not hold up the others."""
+        try:
+            yield
+        except BlixardError as error:
+            _log.warning("failed to reconcile a replica", uuid=uuid, error=str(error))
+            self._has_failed = True
 
     async def _remove_obsolete_replicas(self) -> None:
         store = self._ports.replicas
@@ -197,7 +212,8 @@ class ReplicationTargetLoop:
         for uuid in unassigned:
             if not self._is_needed(uuid):
                 _log.info("removing obsolete replica", uuid=uuid)
-                await store.remove(uuid, unless=partial(self._is_needed, uuid))
+                with self._continue_after_error(uuid):
+                    await store.remove(uuid, unless=partial(self._is_needed, uuid))
 
     async def _report_lost_replicas(self) -> None:
         node, state = self._ports.node, self._ports.state()
@@ -207,14 +223,13 @@ class ReplicationTargetLoop:
                 continue
             if vm.node == node and uuid not in self._ports.replicas.damaged:
                 continue  # A failover is promoting the replica to the VM's disks.
-            try:
-                why = (
-                    ""
-                    if await self._ports.replicas.complete_checkpoint(uuid)
-                    else "the replica is missing on its node"
-                )
-            except ReplicaDamagedError as error:
-                why = error.message
+            why = ""
+            with self._continue_after_error(uuid):
+                try:
+                    if not await self._ports.replicas.complete_checkpoint(uuid):
+                        why = "the replica is missing on its node"
+                except ReplicaDamagedError as error:
+                    why = error.message
             if why:
                 _log.error("replica lost", vm=vm.name, why=why)
                 lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)

@@ -19,6 +19,7 @@ from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.image_progress import ReportCallback
+from blixard.reconcile.vm.pool_files import relocate_snapshots
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
@@ -62,6 +63,7 @@ async def clone_disks(
     if reason := streaming_blocker(source):
         raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
     await ports.pools.require(disks_of(ports.state(), source))
+    await relocate_snapshots(ports, source)
     clone_source = (
         None if cloning is UNSET else _clone_source(ports, source, cloning, record.location.pool)
     )

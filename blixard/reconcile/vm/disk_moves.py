@@ -20,7 +20,7 @@ from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObs
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
-from blixard.reconcile.vm.pool_files import remove_copy
+from blixard.reconcile.vm.pool_files import relocate_snapshots, remove_copy
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.disk_moves import move_blocker
@@ -78,6 +78,7 @@ class DiskMover:
                 return True
         if vm is not None and any(disk.location.obsolete is not None for disk in disks):
             await self._resume(vm)
+            await relocate_snapshots(self._ports, vm)
         return False
 
     async def advance(self, disks: Sequence[StoredDisk], vm: VmRecord | None) -> float | None:
@@ -136,6 +137,9 @@ class DiskMover:
         if not self._is_due(disk) or move_blocker(ports.state(), disk, vm):
             return False
         if await ports.pools.blocker([disk.location.pool, target]):
+            return False
+        if vm is not None and await in_thread(ports.files(vm.uuid).snapshot_note.exists):
+            self.note = "the move is waiting until the snapshots are restored after a migration"
             return False
         path = ports.pools.paths.disk(disk, target)
         with file_errors(f"examining {path}"):

@@ -34,6 +34,19 @@ async def with_disk_size(
     return observed
 
 
+async def relocate_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Point the VM's snapshots at the disks' current files, if a move has just ended.
+
+    Call this before a snapshot is used, and before the move's obsolete copy is forgotten.
+    """
+    state = ports.state()
+    locations = [disk.location for disk in disks_of(state, vm)]
+    has_moved = any(location.obsolete is not None for location in locations)
+    if has_moved and all(not place.pool or place.pool in state.pools for place in locations):
+        paths = {name: str(path) for name, path in ports.pools.paths.disks(vm).items()}
+        await ports.backend.relocate_snapshots(vm.uuid, paths)
+
+
 async def remove_copy(ports: ReconcilePorts, disk: StoredDisk, pool: str) -> None:
     """Delete a disk's file in a pool or in the data directory. The pool must be available."""
     path = ports.pools.paths.disk(disk, pool)

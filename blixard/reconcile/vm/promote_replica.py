@@ -96,6 +96,7 @@ async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int
         may_verify_later=state.level >= BACKGROUND_VERIFICATION_LEVEL
         and bool(record.spec.protect.copies),
         progress=progress,
+        pool=ports.pools.paths.layout(record.location.pool),
     )
     task, reported = spawn(work, name="promotion", on_failure=lambda error: None), ""
     try:

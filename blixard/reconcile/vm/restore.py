@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import VmRestored
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.pools.disks import root_disk
 
 
 async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> None:
@@ -23,8 +24,12 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
     restoring, files = record.restoring, ports.files(record.uuid)
     assert restoring is not UNSET
     staging = Staging(files.directory.parent, restoring.id)
+    # A VM that is being deleted may have lost its pool. Its staged files are removed as leftovers.
+    has_pool = not record.location.pool or record.location.pool in ports.state().pools
+    if has_pool:
+        await ports.pools.require_own([root_disk(record)])
     with file_errors("cannot move the restored files into place"):
-        if await in_thread(staging.is_awaiting_handover):
+        if has_pool and await in_thread(staging.is_awaiting_handover):
             await ports.backend.undefine(record.uuid, str(files.directory))
             await in_thread(partial(staging.hand_over, files))
         complete = await in_thread(partial(staging.was_handed_over, files))

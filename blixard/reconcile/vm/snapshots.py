@@ -18,6 +18,7 @@ from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL, ReportVmSnapshot
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
@@ -169,7 +170,13 @@ class SnapshotReconciler:
                 if taking:
                     _check_firmware(record, self._ports.state().level)
                     await self._require_all_volumes(record)
-                    await backend.snapshot_create(self._uuid, snapshot.name, snapshot.description)
+                    await backend.snapshot_create(
+                        self._uuid,
+                        snapshot.name,
+                        snapshot.description,
+                        disk_only=record.snapshot_scope(snapshot.name).disk_only,
+                        quiesce=record.spec.quiesce_backups is not Quiesce.NEVER,
+                    )
                 else:
                     await backend.snapshot_delete(self._uuid, snapshot.name)
             except BlixardError as error:

@@ -24,6 +24,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes
 from blixard.state.images.witnesses import is_confirmed
+from blixard.state.pools.disks import root_disk
 
 _log = structlog.get_logger(__name__)
 
@@ -32,7 +33,7 @@ SWITCH_RETRY_SECONDS = 10.0
 
 def may_stream(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a VM that has no root disk yet may start before its image is local. Pure."""
-    if vm.location.pool:
+    if vm.location.is_shared:  # Another node could not take over in the middle of the switch.
         return False
     setting = vm.spec.image_streaming
     if setting is ImageStreaming.DISABLED or (
@@ -60,12 +61,11 @@ async def uses_streaming(
     """Return whether the VM's next definition reads the image over NBD.
 
     Only a new root disk begins to stream. The later switch to the local image copies the overlay,
-    which is slow for a large disk and would drop its snapshots and dirty bitmaps. A disk in a
-    storage pool never streams, because the switch needs the disk in the VM's directory.
+    which is slow for a large disk and would drop its snapshots and dirty bitmaps.
     """
-    if record.location.pool or (observed is not None and not observed.streaming):
+    if observed is not None and not observed.streaming:
         return False
-    files = ports.files(record.uuid)
+    files = ports.pools.paths.files(record)
     if await in_thread(files.streaming_disk.exists):
         return True
     return (
@@ -96,11 +96,12 @@ async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Ob
     try:
         if not await ports.images.is_stored(record.image_sha256):
             return False
+        await ports.pools.require([root_disk(record)])
         await stream.record_trace()
         async with ports.images.hold(record.image_sha256) as image:
             is_done = await ports.backend.end_streaming(
                 record.uuid,
-                build_overlay(record, ports.files(record.uuid), image),
+                build_overlay(record, ports.pools.paths.files(record), image),
                 resume_after_error=record.power is not Power.PAUSED,
             )
     except BlixardError as error:

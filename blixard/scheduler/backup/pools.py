@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import HaMode
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated.records import VmRecord
@@ -31,6 +32,7 @@ def choose_pools(
     tenant: str,
     nodes: Sequence[str],
     replaced_vm: VmRecord | None = None,
+    requested: str = "",
 ) -> PoolChoice:
     """Choose each disk's pool. A disk that replaces a disk of `replaced_vm` keeps that disk's pool.
 
@@ -38,6 +40,8 @@ def choose_pools(
     fail, because the loss of a pool is a common reason for a restore.
 
     :param nodes: the nodes that could get the VM.
+    :param requested: the pool that the caller has chosen for all disks, or ''.
+    :raises BlixardError: FAILED_PRECONDITION if the requested pool is unusable.
     """
     root_pool = stored_pool_name(spec.pool) if replaced_vm is None else replaced_vm.spec.pool
     current = {
@@ -45,7 +49,11 @@ def choose_pools(
         for disk in (() if replaced_vm is None else replaced_vm.spec.disks)
     }
     wanted = [root_pool, *(current.get(disk.volume, root_pool) for disk in spec.disks)]
+    if requested:
+        wanted = [stored_pool_name(requested)] * len(wanted)
     blockers = {pool: _blocker(state, pool, tenant, nodes) for pool in wanted if pool}
+    if reason := blockers.get(requested):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="pool")
     pools = ["" if blockers.get(pool) else pool for pool in wanted]
     warnings = [
         f"the data directory is used instead of pool {pool}, because {reason}"

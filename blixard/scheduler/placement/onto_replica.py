@@ -22,8 +22,9 @@ def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
         return "a node of the cluster runs an older version"
     if not replica.is_whole:
         return "the replica is damaged" if replica.is_damaged else "the replica is not complete"
-    if any(disk.location.pool for disk in disks_of(state, vm)):
-        return "the VM has a disk in a storage pool, and the replica is in the data directory"
+    # Across pools, both nodes would copy the complete files instead of linking them.
+    if any(disk.location.pool != (replica.pool or "") for disk in disks_of(state, vm)):
+        return "a disk is in another pool than the replica"
     if vm.kept_snapshots:
         return "the replica lacks the VM's snapshots"
     if known_damage(vm):

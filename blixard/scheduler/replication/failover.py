@@ -34,6 +34,7 @@ from blixard.state.placement import capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import disks as pools
 from blixard.state.pools.failover import manual_failover_notes
+from blixard.state.pools.replicas import replica_pool_blocker, requested_after_failover
 
 _STOPPED_GUEST_NOTE = (
     "the guest was stopped when node {node} was last reachable, and the replica has all writes up "
@@ -180,6 +181,8 @@ def failover_objections(
     target = state.nodes[new_vm.node]
     if vm.location.is_shared and not is_image_available(state, vm.image_sha256, vm.node):
         yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)
+    if why := replica_pool_blocker(state, vm, new_vm.node):
+        yield Objection(why, "node")
     general = placement.constraint_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
@@ -228,9 +231,10 @@ def _failover_notes(
         )
         yield f"{why}: the VM loses {names}"
     for stored in () if vm.location.is_shared else pools.disks_of(state, vm):
-        if stored.requested_pool:
+        pool = requested_after_failover(state, stored.requested_pool, replica)
+        if pool != stored.requested_pool:
             yield (
-                f"{stored.description} is now in the data directory: request "
+                f"{stored.description} is now in {describe_pool(pool)}: request "
                 f"{describe_pool(stored.requested_pool)} again to move it back"
             )
     for old_disc, new_disc in (

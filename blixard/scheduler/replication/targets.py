@@ -28,6 +28,8 @@ from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.network.usage import networks_on
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import capacity
+from blixard.state.pools.disks import space_blocker
+from blixard.state.pools.replicas import main_pool, replica_pool, replica_pool_blocker
 from blixard.state.replication.old_disks import newest_old_disk
 
 REPLACE_UNREACHABLE_MS = 600_000
@@ -47,6 +49,7 @@ class _Rank(NamedTuple):
     incomplete: bool
     new: bool
     cordoned: bool
+    lacks_pool: bool
     lacks_memory: bool
     lacks_old_disk: bool
     replica_count: int
@@ -138,6 +141,7 @@ def _best_replica_nodes(
             incomplete=replica is None or not replica.is_whole,
             new=replica is None,
             cordoned=node in state.cordons,
+            lacks_pool=replica_pool(state, vm, node) != main_pool(state, vm),
             lacks_memory=replica is None
             and bool(capacity.capacity_blocker(state, node, vm, on=True)),
             lacks_old_disk=replica is None and newest_old_disk(state, vm.uuid, node) is None,
@@ -179,12 +183,16 @@ def _replica_node_blocker(
         why := unhealthy
         or path_blocker(state, vm.node, node, "replication")
         or _start_blocker(state, vm, node)
+        or replica_pool_blocker(state, vm, node)
     ):
         return why
     if replica is not None and not replica.error.startswith(FULL):
         # Keep an existing replica on a nearly full disk, as long as its updates still fit.
         return ""
     needed = replica.size_bytes if replica else size_bytes
+    if pool := replica_pool(state, vm, node):
+        why = space_blocker(state, pool, node, -(-needed // MIB))
+        return why or capacity.disk_space_blocker(state, node, vm)
     return _replica_disk_blocker(state, node, needed) or capacity.disk_space_blocker(
         state, node, vm, extra_bytes=needed
     )

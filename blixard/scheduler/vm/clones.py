@@ -75,7 +75,14 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
             *(f"copy volume {old} to {new}" for new, old in copies.items()),
             *creation.actions[1:],
         ),
-        warnings=(*creation.warnings, *_crash_consistency_warnings(source, desired)),
+        warnings=(
+            *creation.warnings,
+            *_crash_consistency_warnings(source, desired),
+            *(
+                f"volume {name} is not cloned, because it was attached after the snapshot"
+                for name in source.snapshot_scope(desired.from_snapshot).later_volumes
+            ),
+        ),
     )
 
 
@@ -136,6 +143,9 @@ def _clone_disks(
     The request may list the clone's disks. A listed volume is a copy if it does not exist yet, and
     if its name equals the `cloned_volume_name` of one of the source's volumes.
     """
+    later_volumes = source.snapshot_scope(desired.from_snapshot).later_volumes
+    copyable = tuple(disk for disk in source.spec.disks if disk.volume not in later_volumes)
+    source = replace(source, spec=replace(source.spec, disks=copyable))
     originals = {
         cloned_volume_name(disk.volume, source.name, desired.spec.name): disk
         for disk in source.spec.disks

@@ -21,6 +21,7 @@ from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
+from blixard.model.replicated.commands import POOL_RESTORES_LEVEL
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.syntax.validate import shown
@@ -59,7 +60,7 @@ class RestoreService:
             vm = created_vm(ctx.node_ctx, stored_outcome, request.new_name or request.name)
             yield r.RestoreVmProgress(vm=vm, backup=stored_outcome.memo.decode())
             return
-        ctx.check_level(BACKUPS_LEVEL)
+        ctx.check_level(POOL_RESTORES_LEVEL if request.pool else BACKUPS_LEVEL)
         target = (
             ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
         )
@@ -108,7 +109,9 @@ class RestoreService:
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
-            writer = RestoreWriter(node_ctx, handle, manifest.body, progress)
+            writer = RestoreWriter(
+                node_ctx, handle, manifest.body, progress, restore_plan.disk_pools
+            )
             await writer.check()
             if request.dry_run:
                 vm = replace(
@@ -235,4 +238,16 @@ async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestoreP
             f"{node_ctx.node} still has files of this VM in {directory}: restore the VM on another "
             "node, or remove the files first; 'blixard vm adopt --list' shows orphaned VMs",
             field="keep_identity",
+        )
+    pool = restore_plan.disk_pools[0]
+    if not pool or (
+        record is not None and pool in {record.location.pool, record.location.obsolete}
+    ):
+        return
+    disk = node_ctx.disk_paths.layout(pool).vm(restore_plan.uuid).disk
+    if await in_thread(disk.exists):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"pool {pool} still has a disk of this VM: move {disk} away, or choose another pool",
+            field="pool",
         )

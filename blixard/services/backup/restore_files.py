@@ -6,6 +6,7 @@ The files stay in a staging directory until the command that records the restore
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -31,10 +32,12 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState, tpm_in
+from blixard.model.pool import describe_pool
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
 from blixard.services.base.node_context import NodeContext
+from blixard.state.pools.disks import problem_on
 
 T = TypeVar("T")
 
@@ -49,6 +52,8 @@ class RestoreWriter:
     """Writes the content of a backup to this node's disk.
 
     Methods raise `CorruptDataError` if the backup is damaged.
+
+    :param pools: the pool of each disk that is written, with the root disk first.
     """
 
     def __init__(
@@ -57,33 +62,44 @@ class RestoreWriter:
         handle: StoreHandle,
         body: ManifestBody,
         progress: ProgressListener,
+        pools: Sequence[str],
     ) -> None:
         self._node_ctx, self._handle, self._body, self._progress = node_ctx, handle, body, progress
         self._done_bytes = self._total_bytes = 0
+        self._pools, self._paths = pools, node_ctx.disk_paths
 
     async def check(self, only: Sequence[StoredContent] = ()) -> None:
         """Raise for known damage or a lack of disk space, before gigabytes are written.
 
-        :param only: the contents that will be written; empty for all disks.
+        :param only: the contents that will be written to a single volume; empty for all disks.
         """
         body = self._body
         disks = only or [body.root, *(volume.content for volume in body.volumes)]
-        self._total_bytes = await self._handle.run(
-            lambda store: sum(contents.data_bytes(store.chunks, content) for content in disks)
+        sizes = await self._handle.run(
+            lambda store: [contents.data_bytes(store.chunks, content) for content in disks]
         )
+        self._total_bytes = sum(sizes)
         other_contents = [body.variables, body.tpm]
         if await self._node_ctx.images.get(body.image.sha256) is None:
             other_contents.append(body.image.content)
         for content in other_contents:
             await self._handle.run(partial(_check_known_damage, content=content))
-        free = await _run_file_io(partial(free_bytes, self._node_ctx.files.vms))
+        needed: Counter[str] = Counter()
+        for pool, size in zip(self._pools, [sum(sizes)] if only else sizes, strict=True):
+            needed[pool] += size
+        for pool, size in needed.items():
+            await self._check_space(pool, size)
+
+    async def _check_space(self, pool: str, needed_bytes: int) -> None:
+        free = await _run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
         # Refuse a restore that does not fit, because a full disk would pause the guests that run on
         # this node.
-        if self._total_bytes > free:
+        if needed_bytes > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"the backup's disks need {format_mib(-(-self._total_bytes // MIB))}, and "
-                f"{self._node_ctx.node} has {format_mib(free // MIB)} free: choose another node",
+                f"the backup's disks need {format_mib(-(-needed_bytes // MIB))}, and "
+                f"{self._node_ctx.node} has {format_mib(free // MIB)} free in "
+                f"{describe_pool(pool)}: choose another node or pool",
                 field="node",
             )
 
@@ -110,10 +126,11 @@ class RestoreWriter:
 
         :param volumes: the UUIDs of the restored volumes.
         """
-        body, disk = self._body, staging.files.disk
+        body, (root_pool, *pools) = self._body, self._pools
+        disk = await _run_file_io(partial(staging.add_root_disk, self._paths.layout(root_pool)))
         await self._write_disk(disk, body.root, self._overlay(disk))
-        for uuid, volume in zip(volumes, body.volumes, strict=True):
-            await self.write_volume(staging, uuid, volume.content)
+        for uuid, volume, pool in zip(volumes, body.volumes, pools, strict=True):
+            await self.write_volume(staging, uuid, volume.content, pool)
         variables, tpm = [
             await self._handle.run(partial(_read_span, content=content, index=0))
             for content in (body.variables, body.tpm)
@@ -125,14 +142,17 @@ class RestoreWriter:
             partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot)
         )
 
-    async def write_volume(self, staging: Staging, uuid: str, content: StoredContent) -> None:
+    async def write_volume(
+        self, staging: Staging, uuid: str, content: StoredContent, pool: str
+    ) -> None:
         """Write one of the backup's volumes, as the volume with that UUID."""
-        await self._write_disk(await _run_file_io(partial(staging.add_volume, uuid)), content, None)
+        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.layout(pool)))
+        await self._write_disk(path, content, None)
 
-    async def write_root_as_volume(self, staging: Staging, uuid: str) -> None:
+    async def write_root_as_volume(self, staging: Staging, uuid: str, pool: str) -> None:
         """Write the root disk, merged with its image, as the volume with that UUID."""
         stored = await self.import_image()
-        path = await _run_file_io(partial(staging.add_volume, uuid))
+        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.layout(pool)))
         async with self._node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             await self._node_ctx.hypervisor().create_volume_from_image(self._overlay(path))
         await self._write_disk(path, self._body.root, None, prefilled=True)
@@ -231,8 +251,14 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
     state = node_ctx.state_machine.state
     referenced_ids = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
     volumes = {volume.uuid for volume in state.volumes.values()}
+    unavailable = [
+        node_ctx.disk_paths.layout(name)
+        for name, pool in state.pools.items()
+        if pool.spec.includes(node_ctx.node) and problem_on(pool, node_ctx.node)
+    ]
     for staging in stale:
-        if staging.id not in referenced_ids:
+        awaits_pool = await _run_file_io(partial(any, map(staging.uses, unavailable)))
+        if staging.id not in referenced_ids and not awaits_pool:
             await _run_file_io(partial(staging.discard, volumes))
             _log.info("removed the files of an interrupted restore", id=staging.id)
 

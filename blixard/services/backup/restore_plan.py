@@ -68,6 +68,8 @@ class RestorePlan:
         self.staging_id = generate_uuid(random)
         self.volume_uuids = [generate_uuid(random) for _ in spec.disks]
         self.warnings: tuple[str, ...] = ()
+        self.disk_pools: tuple[str, ...] = ()
+        """Where the root disk and each volume are written. The first `decide` call fixes this."""
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         """Return the restore command for the given state.
@@ -95,8 +97,14 @@ class RestorePlan:
             lost_node="" if fenced_vm is None else fenced_vm.node,
         )
         pools = choose_pools(
-            state, adapted.spec, tenant=self._tenant, nodes=[node_ctx.node], replaced_vm=old
+            state,
+            adapted.spec,
+            tenant=self._tenant,
+            nodes=[node_ctx.node],
+            replaced_vm=old,
+            requested=self._request.pool,
         )
+        self._fix_disk_pools(state, (pools.spec.pool, *pools.volume_pools))
         names = {disk.volume for disk in adapted.spec.disks}
         old_volumes = () if old is None else [disk.volume for disk in old.spec.disks]
         replaced_volumes = tuple(state.volumes[name].uuid for name in old_volumes if name in names)
@@ -125,6 +133,7 @@ class RestorePlan:
                 revision=0 if old is None else old.revision,
                 volumes=replaced_volumes,
                 host_is_off=UNSET if fenced_vm is None else True,
+                in_pools=any(self.disk_pools) or UNSET,
             ),
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
@@ -144,6 +153,15 @@ class RestorePlan:
             ),
             platform=create_command.platform,
         )
+
+    def _fix_disk_pools(self, state: ClusterState, chosen: tuple[str, ...]) -> None:
+        if not self.disk_pools:
+            self.disk_pools = (
+                chosen if state.level >= c.POOL_RESTORES_LEVEL else ("",) * len(chosen)
+            )
+        elif any(self.disk_pools) and chosen != self.disk_pools:
+            message = "the disks' pools changed or became unusable during the restore: try again"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="pool")
 
     def _resolve_tenant(self) -> str:
         requested, old = self._request.tenant, self._original_vm

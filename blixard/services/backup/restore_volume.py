@@ -10,12 +10,14 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from functools import partial
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups.packs import CorruptDataError
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import Outcome
@@ -37,6 +39,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.views import records as views
+from blixard.state.pools.disks import new_location
 
 
 class VolumeRestoreService:
@@ -90,7 +93,9 @@ class VolumeRestoreService:
         backup: VmBackup,
         progress: ProgressListener,
     ) -> Volume:
-        node_ctx = ctx.node_ctx
+        node_ctx, pool = ctx.node_ctx, stored_pool_name(request.pool)
+        if pool:
+            ctx.check_level(c.POOL_RESTORES_LEVEL)
         async with node_ctx.backups.open_store(backup.store) as handle:
             body = (await read_manifest(handle, backup)).body
             content = disk_content(body, backup, request.disk)
@@ -99,6 +104,8 @@ class VolumeRestoreService:
                 uuid=generate_uuid(node_ctx.random),
                 node=node_ctx.node,
                 size_mib=max(1, -(-content.size_bytes // MIB)),
+                pool=pool or UNSET,
+                file_location=new_location(node_ctx.state, pool),
             )
             if record.name in node_ctx.state_machine.state.volumes:
                 message = f"the volume name {record.name} is already in use: choose another name"
@@ -106,16 +113,16 @@ class VolumeRestoreService:
                     Code.ALREADY_EXISTS, message, field="volume", reason=Reason.NAME_IN_USE
                 )
             planned_volume = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
-            writer = RestoreWriter(node_ctx, handle, body, progress)
+            writer = RestoreWriter(node_ctx, handle, body, progress, [pool])
             await writer.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
                 return replace(views.volume(planned_volume, None), uuid="")
             async with stage_restore(node_ctx, generate_uuid(node_ctx.random)) as stage:
                 if request.disk:
-                    await writer.write_volume(stage.staging, record.uuid, content)
+                    await writer.write_volume(stage.staging, record.uuid, content, pool)
                 else:
                     async with self._import_tracker.track_import():
-                        await writer.write_root_as_volume(stage.staging, record.uuid)
+                        await writer.write_root_as_volume(stage.staging, record.uuid, pool)
                     # The volume now has its own copy of the image's data. Request a cleanup of the
                     # image store, which removes the image unless a record refers to it.
                     await self._import_tracker.on_record_deleted()

@@ -59,6 +59,7 @@ RPCS = (
             "power": NEW_POWER,
             "new_labels": v.SPEC["labels"],
             "drop_labels": DROPPED_LABELS,
+            "pool": optional(VM_NAME),
         },
     ),
     Rpc(
@@ -68,6 +69,7 @@ RPCS = (
             **_BACKUP_FILTER,
             **NAME,
             **OWNER,
+            "pool": optional(VM_NAME),
             "backup": optional(BACKUP_ID),
             "disk": optional(VM_NAME),
             "volume": VM_NAME,

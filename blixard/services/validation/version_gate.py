@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
@@ -35,6 +36,7 @@ _FIELD_LEVELS = {
     "backup_limits": c.INTEGRITY_LEVEL,
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
+    "disk_only": c.SNAPSHOT_DISKS_LEVEL,
     "witness": c.HA_LEVEL,
     "pool": c.POOLS_LEVEL,
     "expect_revision": REVISIONS_LEVEL,
@@ -62,6 +64,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
             yield name, level
     if _CHANGE_CONDITIONS.intersection(getattr(request, "conditions", ())):
         yield "conditions", LIVE_CHANGES_LEVEL
+    if isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest) and request.pool:
+        yield "pool", c.POOL_RESTORES_LEVEL
     rules = getattr(request, "rules", None)
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL

@@ -133,7 +133,9 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         user_data_sha256=record.user_data_fingerprint,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
-        snapshots=tuple(snapshot(snapshot_record) for snapshot_record in record.kept_snapshots),
+        snapshots=tuple(
+            snapshot(record, snapshot_record) for snapshot_record in record.kept_snapshots
+        ),
         reverting_to="" if record.reverting_to is None else record.reverting_to.snapshot,
         tenant=record.owner,
         platform=record.platform or 0,
@@ -141,8 +143,9 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
     )
 
 
-def snapshot(record: SnapshotRecord) -> VmSnapshot:
+def snapshot(vm_record: VmRecord, record: SnapshotRecord) -> VmSnapshot:
     """Return the API view of a snapshot. The disk size is rounded up to MiB, as in the spec."""
+    scope = vm_record.snapshot_scope(record.name)
     return VmSnapshot(
         name=record.name,
         description=record.description,
@@ -153,6 +156,8 @@ def snapshot(record: SnapshotRecord) -> VmSnapshot:
         disk_mib=-(-record.disk_bytes // (1024 * 1024)),
         code="" if record.code is None else record.code.value,
         message=record.message,
+        disk_only=scope.disk_only,
+        later_volumes=scope.later_volumes,
     )
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from msgspec import UNSET
+
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
@@ -34,6 +36,9 @@ class SnapshotService:
         can be reused.
         """
 
+        if request.disk_only:
+            ctx.check_level(c.SNAPSHOT_DISKS_LEVEL)
+
         def decide(state: ClusterState) -> c.Body | None:
             record = require_undeleted_vm(state, request.name)
             return c.CreateVmSnapshot(
@@ -41,6 +46,7 @@ class SnapshotService:
                 expect_revision=record.revision,
                 name=request.snapshot,
                 description=request.description,
+                disk_only=request.disk_only or UNSET,
             )
 
         return await _commit(ctx, request, decide)
@@ -88,7 +94,7 @@ class SnapshotService:
         """List a VM's snapshots, oldest first."""
         record = ctx.node_ctx.vm(request.name)
         return r.ListVmSnapshotsReply(
-            snapshots=tuple(views.snapshot(snapshot) for snapshot in record.kept_snapshots),
+            snapshots=tuple(views.snapshot(record, snapshot) for snapshot in record.kept_snapshots),
             reverting_to=views.vm(record, ctx.node_ctx.state).reverting_to,
         )
 
@@ -218,6 +224,6 @@ def _reply(node_ctx: NodeContext, uuid: str, snapshot: str, *, changed: bool) ->
     snapshot_record = None if record is None else find_snapshot(record, snapshot)
     return r.VmSnapshotReply(
         changed=changed,
-        snapshot=None if snapshot_record is None else views.snapshot(snapshot_record),
+        snapshot=views.snapshot(record, snapshot_record) if record and snapshot_record else None,
         vm=None if record is None else views.vm(record, node_ctx.state),
     )

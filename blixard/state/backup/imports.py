@@ -26,13 +26,15 @@ def import_vm(
     state, _ = images.put(
         restores.remove_replaced_vm(state, body), command, c.PutImage(image=image)
     )
-    # The imported files are in the data directory, so record that location. The VM's node later
-    # moves the disks to the requested pools.
-    creation = c.CreateVm(
-        vm=replace(body.vm, root_location=UNSET),
-        volumes=tuple(replace(volume, file_location=UNSET) for volume in body.volumes),
-        platform=body.platform,
-    )
+    creation = c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
+    if not (body.vm.restoring and body.vm.restoring.in_pools):
+        # The files are in the data directory, so record that location. The VM's node later moves
+        # the disks to the requested pools.
+        creation = replace(
+            creation,
+            vm=replace(body.vm, root_location=UNSET),
+            volumes=tuple(replace(volume, file_location=UNSET) for volume in body.volumes),
+        )
     state, key = vms.create(state, command, creation)
     return (state if old is None else restores.inherit_revisions(state, old)), key
 

@@ -9,7 +9,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
-from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
@@ -144,6 +143,7 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     image. New replicas are created instead.
     """
     new = replace(state.vms[old.uuid], generation_uuid=old.generation_uuid)
+    obsolete = None if old.location.pool in {"", new.location.pool} else old.location.pool
     return vm_table.put(
         state,
         replace(
@@ -157,11 +157,9 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
             home=old.home,
             recovery=old.recovery and replace(old.recovery, verification=UNSET),
-            root_location=DiskLocation(
-                obsolete=old.location.pool or None, turn=old.location.turn + 1
-            )
+            root_location=replace(new.location, obsolete=obsolete, turn=old.location.turn + 1)
             if old.root_location
-            else UNSET,
+            else new.root_location,
         ),
     )
 

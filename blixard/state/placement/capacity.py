@@ -346,7 +346,7 @@ def _pending_transfers(
         vm = state.vms[uuid]
         replica = vm.standby_on(node)
         if uuid != except_vm and replica is not None and not replica.is_whole:
-            yield vm, replica.size_bytes
+            yield vm, 0 if replica.pool else replica.size_bytes
 
 
 def _pending_bytes(state: ClusterState, node: str, except_vm: str) -> int:

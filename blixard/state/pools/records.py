@@ -13,6 +13,7 @@ from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import StoredDisk, disks_in, problem_on
+from blixard.state.pools.replicas import without_lost_replicas
 
 RuleResult = tuple[ClusterState, str]
 POOLS_MAX = 64
@@ -32,6 +33,7 @@ def put(state: ClusterState, command: c.Command, body: PutPool) -> RuleResult:
             raise Refused(Code.RESOURCE_EXHAUSTED, f"the limit of {POOLS_MAX} pools is reached")
         return _put(state, PoolRecord(spec=spec, id=body.id)), spec.name
     _check_change(state, old.spec, spec)
+    state = without_lost_replicas(state, old, spec.includes, "spec.nodes")
     changed = replace(old, spec=spec, revision=old.revision + 1)
     return _put(state, _with_reports_of(changed, spec.includes)), spec.name
 
@@ -52,6 +54,7 @@ def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
     ):
         message = f"pool {body.name} holds {disks}: move or delete the disks first"
         raise Refused(Code.FAILED_PRECONDITION, message, field="name")
+    state = without_lost_replicas(state, pool, lambda node: False, "name")
     return replace(state, pools=state.pools.remove(body.name)), body.name
 
 

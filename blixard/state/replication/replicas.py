@@ -31,6 +31,10 @@ def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Rul
     for node in nodes:
         if node not in state.nodes:
             raise Refused(Code.CONFLICT, f"node {node} is not a member")
+    for replica in body.standbys:
+        pool = state.pools.get(replica.pool or "")
+        if replica.pool and (pool is None or not pool.spec.includes(replica.node)):
+            raise Refused(Code.CONFLICT, f"node {replica.node} has no pool {replica.pool}")
     return vm_table.put(state, replace(vm, standbys=body.standbys or UNSET)), vm.uuid
 
 
@@ -42,7 +46,7 @@ def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> R
         raise Refused(
             Code.CONFLICT, f"the replica of VM {vm.name} on {body.node} was changed concurrently"
         )
-    lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error)
+    lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error, pool=old.pool)
     replicas = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
     return vm_table.put(state, replace(vm, standbys=replicas)), vm.uuid
 

@@ -57,6 +57,8 @@ def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> 
     for name in cloning.volumes.values():
         if name not in attached:
             return f"VM {source.name} no longer has volume {name}"
+        if name in source.snapshot_scope(cloning.snapshot).later_volumes:
+            return f"snapshot {cloning.snapshot} of VM {source.name} lacks volume {name}"
         if (volume := state.volumes[name]).state is not VolumeState.READY:
             return f"volume {name} of VM {source.name} is {volume.state}, not ready"
     return ""

@@ -38,7 +38,7 @@ from blixard.state.vm import (
     permits,
     tenant_transfer,
 )
-from blixard.state.vm.snapshots import volume_change_blocker
+from blixard.state.vm.snapshots import volume_change_blocker, with_later_volumes
 from blixard.state.vm.volumes import attach_volumes
 
 RuleResult = tuple[ClusterState, str]
@@ -126,7 +126,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if nics_changed:
         forwards.check(state, vm.spec.nics, body.spec.nics)
-    if reason := volume_change_blocker(vm, body.spec):
+    if reason := volume_change_blocker(vm, body.spec, command.level):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if reason := clones.change_blocker(state, vm, body):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
@@ -160,7 +160,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         if old_size != taken(changed):
             presumed = replace(vm.report, vcpus=old_size.vcpus, memory_mib=old_size.memory_mib)
             changed = replace(changed, report=presumed)
-    state, changed = attach_volumes(state, vm, changed, body.volumes)
+    state, changed = attach_volumes(state, vm, with_later_volumes(vm, changed), body.volumes)
     if body.power is not None:
         changed = replace(
             changed,

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.hardware import DiskBus
 from blixard.model.pool import DEFAULT_POOL, describe_pool
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
-from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
-from blixard.model.vm import PowerAction, SnapshotState, VmSpec
+from blixard.model.replicated.snapshots import (
+    SNAPSHOTS_MAX,
+    RevertOrder,
+    SnapshotRecord,
+    SnapshotScope,
+)
+from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
@@ -49,7 +57,8 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
             field="snapshot",
         )
     check_not_being_copied(state, vm)
-    _check_no_pending_move(state, vm)
+    if command.level < c.SNAPSHOT_DISKS_LEVEL:
+        _check_no_pending_move(state, vm)
     if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     if vm.spec.tpm and command.level < c.SNAPSHOT_MIGRATION_LEVEL:
@@ -82,6 +91,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
         new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
     if vm.drivers_sha256 is not UNSET:
         new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
+    vm = _with_scopes(vm, {body.name: SnapshotScope(disk_only=body.disk_only is True)})
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
 
 
@@ -117,6 +127,19 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
             f"snapshot {old.name} is {old.state}, not ready",
             field="snapshot",
         )
+    later_on_sata = [
+        disk.volume
+        for disk in vm.spec.disks
+        if disk.volume not in _included(vm, old) and (disk.bus or vm.spec.disk_bus) is DiskBus.SATA
+    ]
+    resumes = old.memory and body.power is not Power.STOPPED
+    if later_on_sata and resumes:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the guest in snapshot {old.name} lacks the volumes {', '.join(later_on_sata)}, and "
+            "SATA disks cannot be hot-plugged: revert with power stopped, or detach the volumes",
+            field="power",
+        )
     reverting = replace(
         _with_snapshot(vm, replace(old, code=None, message="")),
         power=body.power,
@@ -143,22 +166,62 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
             new = replace(new, vcpus=size.vcpus, memory_mib=size.memory_mib)
         return _put(state, _with_snapshot(vm, new))
     left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
+    vm = _with_scopes(vm, {old.name: SnapshotScope()})
     return _put(state, replace(vm, snapshots=left or UNSET))
 
 
-def volume_change_blocker(vm: VmRecord, spec: VmSpec) -> str:
+def volume_change_blocker(vm: VmRecord, spec: VmSpec, level: int) -> str:
     """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
 
-    Snapshots include the attached volumes. A revert would therefore reattach a detached volume,
+    A volume that a snapshot includes must stay attached. A revert would reattach the volume,
     which may belong to another VM by then.
     """
     if not vm.kept_snapshots or _attachments(vm.spec) == _attachments(spec):
         return ""
-    names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
-    return (
-        f"VM {vm.name} has the snapshots {names}, which include its volumes: delete the snapshots "
-        "first"
+    if level < c.SNAPSHOT_DISKS_LEVEL:
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
+        return (
+            f"VM {vm.name} has the snapshots {names}, which include its volumes: delete the "
+            "snapshots first"
+        )
+    for volume, _ in sorted(_attachments(vm.spec) - _attachments(spec)):
+        if names := ", ".join(s.name for s in vm.kept_snapshots if volume in _included(vm, s)):
+            return (
+                f"VM {vm.name} has the snapshots {names}, which include volume {volume}: delete "
+                "the snapshots first"
+            )
+    # A snapshot that has yet to be taken might or might not include a new volume.
+    return snapshot_work_blocker(vm)
+
+
+def snapshot_work_blocker(vm: VmRecord) -> str:
+    """Return a reason to wait while a snapshot is being taken, deleted or reverted to, or ''."""
+    is_busy = vm.reverting_to is not None or any(
+        snapshot.state in {SnapshotState.CREATING, SnapshotState.DELETING}
+        for snapshot in vm.kept_snapshots
     )
+    return f"a snapshot operation of VM {vm.name} is in progress: wait for it" if is_busy else ""
+
+
+def with_later_volumes(old: VmRecord, new: VmRecord) -> VmRecord:
+    """Return the changed VM with a record of the volumes that each snapshot lacks."""
+    attached, scopes = {disk.volume for disk in new.spec.disks}, {}
+    for snapshot in old.kept_snapshots:
+        later = tuple(sorted(attached - _included(old, snapshot)))
+        scopes[snapshot.name] = replace(old.snapshot_scope(snapshot.name), later_volumes=later)
+    return _with_scopes(new, scopes) if scopes else new
+
+
+def _included(vm: VmRecord, snapshot: SnapshotRecord) -> set[str]:
+    later_volumes = vm.snapshot_scope(snapshot.name).later_volumes
+    return {disk.volume for disk in vm.spec.disks}.difference(later_volumes)
+
+
+def _with_scopes(vm: VmRecord, changes: Mapping[str, SnapshotScope]) -> VmRecord:
+    """Return the VM with changed scopes. A snapshot that omits nothing has no entry."""
+    scopes = {**(vm.snapshot_scopes or {}), **changes}
+    stored = {name: scopes[name] for name in sorted(scopes) if scopes[name] != SnapshotScope()}
+    return replace(vm, snapshot_scopes=stored or UNSET)
 
 
 def _check_no_pending_move(state: ClusterState, vm: VmRecord) -> None:

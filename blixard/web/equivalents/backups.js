@@ -89,8 +89,8 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
 /** @type {Mapping} */
 function restore(request) {
   const { name, backup, store, node, new_name, replace, keep_identity, without_user_data, networks, tenant } = request;
-  const { new_labels, drop_labels = [], host_is_off, from_node } = request;
-  const shared = { store, node, tenant, replace, start: request.power === "running" };
+  const { new_labels, drop_labels = [], host_is_off, from_node, pool } = request;
+  const shared = { store, node, pool, tenant, replace, start: request.power === "running" };
   const dropsAll = drop_labels.includes("*");
   return {
     task: task("Restore", name, "backup", {
@@ -122,8 +122,8 @@ export const BACKUP_MAPPINGS = {
 
   "VmService/RestoreVm": restore,
 
-  "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant }) => {
-    const shared = nonEmpty({ disk, store, node, tenant });
+  "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant, pool }) => {
+    const shared = nonEmpty({ disk, store, node, pool, tenant });
     const options = { name, state: "disk_restored", ...nonEmpty({ backup: backup && [backup] }), new_volume: volume };
     return {
       task: task("Restore a disk of", name, "backup", { ...options, ...shared }),

@@ -109,9 +109,9 @@ export const VM_MAPPINGS = {
     commands: [bulkCommand("vm recover", name, nonEmpty({ from: from_node, node, "host-is-off": host_is_off, force }))],
   }),
 
-  "VmService/CreateVmSnapshot": ({ name, snapshot, description }) => ({
-    task: task("Take a snapshot of", name, "vm_snapshot", { name, snapshot, ...nonEmpty({ description }) }),
-    commands: [command("vm snapshot create", [name, snapshot], nonEmpty({ description }))],
+  "VmService/CreateVmSnapshot": ({ name, snapshot, description, disk_only }) => ({
+    task: task("Take a snapshot of", name, "vm_snapshot", { name, snapshot, ...nonEmpty({ description, disk_only }) }),
+    commands: [command("vm snapshot create", [name, snapshot], nonEmpty({ description, "disk-only": disk_only }))],
   }),
 
   "VmService/RevertVmSnapshot": ({ name, snapshot, power }) => ({

@@ -19,7 +19,7 @@ from tests.collection.modules.conftest import SPECS, Task
 from tests.support.programs.daemon import DaemonProcess
 
 HARMLESS = {
-    "BACKUP": "max_age from_node new_volume dest disk partition path labels all store node",
+    "BACKUP": "max_age from_node pool new_volume dest disk partition path labels all store node",
     "BACKUP_INFO": "backup disk partition path store node",
     "BACKUP_SCHEDULE": "vms every at weekdays time_zone paused labels all store node",
     "BMC": "address username password system_uri",

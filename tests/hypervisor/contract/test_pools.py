@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from copy import deepcopy
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import Layout, pool_root
 from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import Firmware
 from tests.hypervisor.checkpoint_reader import CheckpointMirror, stopped_disk, write_as_guest
 from tests.hypervisor.hosts import Host
 from tests.support.waiting import until
@@ -73,6 +75,8 @@ class Guest:
         else:
             self.domain = replace(domain, overlay=move.overlay)
         await self.host.backend.finish_disk_move(domain.uuid, domain.directory)
+        paths = {"": self.path(ROOT), "data": self.path(VOLUME)}
+        await self.host.backend.relocate_snapshots(domain.uuid, paths)
         await self.host.backend.define(self.domain)
         Path(move.source).unlink()
 
@@ -242,3 +246,46 @@ async def test_guest_that_crashes_during_a_move_loses_no_data(host: Host, guest:
     if moved:
         await guest.commit(move)
     guest.check_disks()
+
+
+@pytest.mark.parametrize(
+    ("is_live", "firmware"),
+    [
+        (True, Firmware.BIOS),
+        pytest.param(False, Firmware.BIOS, marks=pytest.mark.long),
+        pytest.param(True, Firmware.UEFI, marks=pytest.mark.long),
+    ],
+)
+async def test_snapshots_move_with_their_disks(
+    host: Host, guest: Guest, is_live: bool, firmware: Firmware
+) -> None:
+    backend, uuid, saved = host.backend, guest.domain.uuid, {}
+    guest.domain = replace(guest.domain, firmware=firmware, memory_mib=128)
+    await backend.define(guest.domain)
+    mirror = CheckpointMirror(guest.domain)
+    await mirror.sync(backend)  # stores bitmaps in the files
+    await backend.start(uuid)
+    for name in ("memory", "disks"):
+        await backend.snapshot_create(uuid, name, "", disk_only=name == "disks")
+        saved[name] = deepcopy(guest.expected)
+        await guest.write()
+    if not is_live:
+        await backend.destroy(uuid)
+    for disk, pool in ((ROOT, "shared"), (VOLUME, "local")):
+        move = guest.move(disk, pool)
+        assert await backend.move_disk(move, proceed)
+        await guest.commit(move)
+        await guest.write()
+    await mirror.sync(backend)
+    await backend.destroy(uuid)
+    guest.check_disks()
+    mirror.check(host, guest.domain)
+
+    for name, state in (("memory", DomainState.RUNNING), ("disks", DomainState.STOPPED)):
+        await backend.snapshot_revert(uuid, name)
+        assert await guest.state() is state
+        await backend.destroy(uuid)
+        await backend.snapshot_delete(uuid, name)
+        guest.expected = saved[name]
+        guest.check_disks()
+    assert [await backend.check_disk(guest.path(disk)) for disk in (ROOT, VOLUME)] == ["", ""]

@@ -20,7 +20,8 @@ import pytest
 from blixard.hypervisor.contract.backend import Accelerator, Domain, DomainState, Overlay
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host import image_socket, streaming_disk
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.files import make_directory
+from blixard.hypervisor.host.layout import VmFiles, pool_root
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
 from blixard.hypervisor.libvirt.domain.base_switch import BaseSwitch
 from blixard.images.streaming.nbd_server import NbdServer
@@ -44,9 +45,12 @@ class Crash(BaseException):
 class Guest:
     """A streaming domain. `expected` is the content that its disk must have."""
 
-    def __init__(self, root: Path, backend: LibvirtBackend) -> None:
+    def __init__(self, root: Path, backend: LibvirtBackend, *, in_pool: bool) -> None:
         self.uuid, self.backend = str(uuid.uuid4()), backend
         self.files = VmFiles(root / "vm")
+        if in_pool:
+            make_directory(pool := pool_root(str(root), "0" * 16, "n1", shared=False))
+            self.files = VmFiles(root / "vm", pool / "vm" / "root.qcow2")
         self.expected = bytearray(CONTENT)
         self.overlay = Overlay(
             path=str(self.files.disk),
@@ -99,7 +103,8 @@ class Guest:
             assert f"file='{self.files.disk}'" in xml
             assert f"file='{self.overlay.base_path}'" in xml
         await self.backend.destroy(self.uuid)
-        assert {path.name for path in self.files.directory.iterdir()} == {
+        left = (*self.files.directory.iterdir(), *self.files.disk.parent.iterdir())
+        assert {path.name for path in left} - {"base.note"} == {
             "root.qcow2",
             "console.log",
         }
@@ -110,15 +115,15 @@ class Guest:
         assert flat.read_bytes() == self.expected
 
 
-@pytest.fixture
-async def guest() -> AsyncIterator[Guest]:
+@pytest.fixture(params=["data", "pool"])
+async def guest(request: pytest.FixtureRequest) -> AsyncIterator[Guest]:
     """A running guest that has written parts of two clusters."""
     if not virsh("version"):
         pytest.skip("qemu:///system cannot be opened on this host")
     backend = LibvirtBackend(Accelerator.TCG, owner=f"stream-{os.getpid()}")
     await backend.open()
     with scratch_directory() as root:
-        guest = Guest(root, backend)
+        guest = Guest(root, backend, in_pool=request.param == "pool")
         try:
             await backend.define(guest.domain)
             server = NbdServer(await backend.listen_for_image(guest.uuid), BytesExport(CONTENT))

@@ -415,20 +415,27 @@ async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
         plan_volume(state, "data", node="n1", pool=pool)
 
 
-async def test_a_snapshot_is_refused_while_a_move_is_pending(hosts: Hosts) -> None:
-    vm = await hosts.vm()
+async def test_a_snapshot_is_taken_before_a_pending_move_and_survives_a_failover(
+    hosts: Hosts,
+) -> None:
+    uuid = (await vm_with_data(hosts, "")).uuid
     await hosts["n1"].stop()
+    request_pool(hosts, uuid, "nas")
+    revision = hosts.state.vms[uuid].revision
+    hosts.commit(c.CreateVmSnapshot(uuid=uuid, expect_revision=revision, name="before"))
+    await hosts["n1"].start()
+    await wait_moved(hosts, uuid, "nas")
+    with root_file(hosts, uuid).open("ab") as file:
+        file.write(b"later")
+    await hosts["n1"].stop()
+    await fail_over(hosts, uuid, "n2")
 
-    def snapshot() -> c.CreateVmSnapshot:
-        revision = hosts.state.vms[vm.uuid].revision
-        return c.CreateVmSnapshot(uuid=vm.uuid, expect_revision=revision, name="before")
-
-    request_pool(hosts, vm.uuid, "fast")
-    outcome = hosts.log.propose(snapshot(), "n1")
-    assert outcome.code is Code.FAILED_PRECONDITION
-    assert "has not moved to pool fast yet" in outcome.message
-    request_pool(hosts, vm.uuid, "")
-    hosts.commit(snapshot())
+    revision = hosts.state.vms[uuid].revision
+    hosts.commit(
+        c.RevertVm(uuid=uuid, expect_revision=revision, snapshot="before", power=Power.RUNNING)
+    )
+    await hosts.until(lambda: hosts.state.vms[uuid].settled)
+    assert root_file(hosts, uuid).read_bytes().endswith(DATA)
 
 
 async def vm_on_network(hosts: Hosts, *nodes: str) -> tuple[ClusterState, VmRecord]:

@@ -26,6 +26,7 @@ from blixard.reconcile.vm import streaming
 from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from tests.reconcile.vm.test_image_wait import SHA, create, image_source, mover
+from tests.services.pools.test_pools import put
 from tests.support.clusters.in_process_node import InProcessNode
 
 __all__ = ["image_source"]
@@ -270,3 +271,15 @@ async def test_migration_waits_with_a_reason_and_switches_the_disk_itself(
     observed = await node.backend.observe(uuid)
     assert observed is not None
     assert not observed.streaming
+
+
+async def test_a_disk_in_a_local_pool_streams(node: InProcessNode) -> None:
+    await put(node)
+    mover(node).gate.clear()
+    await create(node, image_streaming=ImageStreaming.ENABLED, pool="fast")
+    await node.wait("web1", WaitCondition.RUNNING)
+    (disk,) = node.root.rglob("streaming.qcow2")
+    assert disk.is_relative_to(node.root / "fast")
+    await finish_transfer(node)
+    assert list(node.root.rglob("streaming.*")) == []
+    assert (node.vm("web1").state, node.calls["start"]) == (VmState.RUNNING, 1)

@@ -82,11 +82,6 @@ def stream(s: Scenario) -> None:
     s.report(streaming=True)
 
 
-def move_volume_and_back(s: Scenario) -> None:
-    s.move("local")
-    s.move("default")
-
-
 def clone(s: Scenario) -> None:
     spec, given = VmSpec(name="copy"), frozenset[str]()
     plan_vm(s.state, DesiredVm(spec=spec, given=given, state=DesiredState.STOPPED, clone_of=NAME))
@@ -120,8 +115,9 @@ FEATURES: dict[str, Callable[[Scenario], object]] = {
     "a read-only volume": lambda s: attach(s, read_only=True),
     "detaching a volume": lambda s: s.update(disks=()),
     "moving a disk": lambda s: s.move("local"),
-    "copying or changing the disks": move_volume_and_back,
+    "copying or changing the disks": lambda s: s.move("local"),
     "a local pool": lambda s: s.move("local"),
+    "disks in several pools": lambda s: s.move("local", with_volume=False),
     "a shared pool": lambda s: s.move("shared"),
     "local and shared disks": lambda s: s.move("shared", with_volume=False),
     "image streaming": stream,

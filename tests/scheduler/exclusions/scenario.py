@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
@@ -26,6 +27,7 @@ from blixard.scheduler.vm.disks import plan_volume
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of
+from blixard.state.pools.replicas import replica_pool
 from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import IMAGE, Hosts
 
@@ -123,6 +125,7 @@ class Scenario:
         """Give the VM a complete replica on n2."""
         self.update(protect=Protect(copies=1))
         volumes = replicated_volumes(self.state, self.vm)
-        replica = StandbyRecord(node="n2", checkpoint="first", volumes=volumes)
+        pool = replica_pool(self.state, self.vm, "n2") or UNSET
+        replica = StandbyRecord(node="n2", checkpoint="first", volumes=volumes, pool=pool)
         self.commit(ReportStandbys(uuid=NAME, epoch=0, standbys=(replica,)))
         return replica

@@ -13,7 +13,14 @@ from tests.scheduler.exclusions.scenario import Scenario
 
 TABLE = Path(__file__).parents[3] / "scripts/manual/exclusions.toml"
 ROWS = tomllib.loads(TABLE.read_text())["exclusion"]
+COMPATIBLE = [
+    ("snapshots", "attaching a volume"),
+    ("snapshots", "moving a disk"),
+    ("a local pool", "failover to a replica"),
+    ("a local pool", "migration onto a replica"),
+]
 ORDERS = [
+    *((*order, "") for pair in COMPATIBLE for order in (pair, pair[::-1])),
     *((*row["features"], row["message"]) for row in ROWS),
     *((*reversed(row["features"]), row.get("reverse_message", "")) for row in ROWS),
 ]

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from blixard.hypervisor.disks.staging import Staging
 from blixard.model import requests as r
+from blixard.model.errors import Code
 from blixard.model.ha import HaMode
 from blixard.model.standby import Protect
-from blixard.model.vm import VmSpec, WaitCondition
+from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from blixard.scheduler.backup.pools import choose_pools
+from blixard.services.backup.restore_files import remove_leftovers
 from blixard.state.pools.disks import disks_of
 from tests.services.importing.test_archive import exported, imported
+from tests.services.network.test_networks import refused
 from tests.services.pools.test_pools import VOLUME, files, put, quick_pools, wait_in_pool
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm import backups
@@ -90,3 +94,63 @@ async def test_replication_and_high_availability_follow_the_pools(node: InProces
         node.state, replicated, tenant="default", nodes=["n1"], replaced_vm=node.vm("web1")
     )
     assert (choice.spec, len(choice.warnings)) == (on_nas, 1)
+
+
+@pytest.mark.parametrize("new_name", ["", "copy"])
+@pytest.mark.parametrize("pool", ["fast", "nas", "default"])
+async def test_a_restore_writes_directly_into_the_chosen_pool(
+    node: InProcessNode, pool: str, new_name: str
+) -> None:
+    await back_up_in_pool(node)
+    await put(node, "nas", shared=True)
+    await backups.restore(node, new_name=new_name, replace=not new_name, pool=pool)
+    await wait_in_pool(node, pool.removeprefix("default"), new_name or "web1")
+    assert not node.calls["move_disk"]
+    assert set(node.root.rglob("*.qcow2")) == {*files(node), *files(node, new_name or "web1")}
+
+
+async def test_a_clone_and_a_single_disk_go_directly_into_a_pool(node: InProcessNode) -> None:
+    await back_up_in_pool(node)
+    await put(node, "slow")
+    await node.until(lambda: node.state.volumes["data"].settled)
+    await node.apply("copy", clone_of="web1", pool="slow")
+    await wait_in_pool(node, "slow", "copy")
+    request = r.RestoreVmDiskRequest(name="web1", disk="data", volume="rescue", pool="slow")
+    assert [item async for item in node.stream("VmService/RestoreVmDisk", request)]
+    assert len(list((node.root / "slow").rglob("*.qcow2"))) == 3
+    assert not node.calls["move_disk"]
+
+
+async def test_a_chosen_pool_must_be_usable(node: InProcessNode) -> None:
+    await back_up_in_pool(node)
+    await put(node, "theirs", tenant="other")
+    await lose_pool(node)
+    for pool in ("fast", "theirs", "typo"):
+        await refused(
+            backups.restore(node, new_name="copy", pool=pool), Code.FAILED_PRECONDITION, "pool"
+        )
+
+
+async def test_a_restore_does_not_overwrite_an_unknown_disk(node: InProcessNode) -> None:
+    await back_up_in_pool(node)
+    unknown = files(node)[0]
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", WaitCondition.ABSENT)
+    unknown.parent.mkdir()
+    unknown.touch()
+    await refused(backups.restore(node, keep_identity=True), Code.FAILED_PRECONDITION, "pool")
+
+
+async def test_an_interrupted_restore_is_removed_once_its_pool_is_back(node: InProcessNode) -> None:
+    await put(node)
+    node_ctx = node.runtime.node_ctx
+    staging, pool = Staging(node_ctx.files.vms, "lost"), node_ctx.disk_paths.layout("fast")
+    staging.create()
+    for path in (staging.add_root_disk(pool), staging.add_volume("volume", pool)):
+        path.touch()
+    await lose_pool(node)
+    await remove_leftovers(node_ctx)
+    (node.root / "lost").rename(node.root / "fast")
+    await node.until(lambda: not node.state.pools["fast"].reports["n1"].problem)
+    await remove_leftovers(node_ctx)
+    assert [*pool.vms.iterdir(), *pool.volumes.iterdir(), *node_ctx.files.vms.iterdir()] == []

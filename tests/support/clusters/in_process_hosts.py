@@ -244,6 +244,7 @@ class Host:
                 self.backend,
                 lambda _: self.root.parent / "tiny",
                 PromotionPolicy(scrub_interval_seconds=self.scrub_interval_seconds),
+                pools.find_layout,
             ),
         )
         self.replicas = ports.replicas

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -47,6 +48,14 @@ def cluster(lab: Cluster) -> Cluster:
 @pytest.mark.timeout(3600)  # building the base image takes minutes, once
 def test_short_sequence_keeps_all_data(cluster: Cluster) -> None:
     assert run(cluster, generate(SHORT_SEED, SHORT_STEPS)).total() >= SHORT_STEPS
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_snapshots_and_replicas_combine_with_pools(cluster: Cluster) -> None:
+    steps = parse((Path(__file__).parent / "sequences/pools-and-snapshots.txt").read_text())
+    assert run(cluster, steps).total() == len(steps)
 
 
 @pytest.mark.long

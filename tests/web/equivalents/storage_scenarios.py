@@ -9,6 +9,7 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
+from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import VmSpec
 from tests.support.waiting import wait_until
@@ -27,8 +28,9 @@ def add_image(cluster: WebCluster, directory: Path, name: str, content: bytes = 
 @scenario(
     "backup.create backup.restore backup.restore-disk backup.verify backup.delete backup-store.init"
 )
-def backups(cluster: WebCluster, _directory: Path) -> Rounds:
+def backups(cluster: WebCluster, directory: Path) -> Rounds:
     client = cluster.client
+    client.set_pool(PoolSpec(name="spare", path=str(directory.parent), plain_directory=True))
     create_vms(cluster, "save copy discard", labels={"from": "backup"})
     create_vms(cluster, "replace", running=False)
     ids = {
@@ -42,8 +44,14 @@ def backups(cluster: WebCluster, _directory: Path) -> Rounds:
         menu = f"Actions for the backup {ids[vm]}"
         return Case(kind, f"/vms/{vm}/backups", [(menu, item)], fields, expected, has_ids=True)
 
-    copy = {"new_name": "restored", "node": "n2", "drop_labels": True, "power": True}
-    copied = {"vm/restored": {"node": "n2", "state": "running", "labels": {}}}
+    copy = {
+        "new_name": "restored",
+        "node": "n2",
+        "pool": "spare",
+        "drop_labels": True,
+        "power": True,
+    }
+    copied = {"vm/restored": {"node": "n2", "state": "running", "labels": {}, "pool": "spare"}}
     replace = {"replace": "replace", "confirmation": "replace"}
     saved = {"backups/save": {"incremental": [False, False]}}
     initialized = {"store/usb": {"initialized": True}}
@@ -55,8 +63,8 @@ def backups(cluster: WebCluster, _directory: Path) -> Rounds:
             "backup.restore-disk",
             "copy",
             "Copy a disk to a volume",
-            {"volume": "rescue", "node": "n2"},
-            {"volume/rescue": {"node": "n2"}},
+            {"volume": "rescue", "node": "n2", "pool": "spare"},
+            {"volume/rescue": {"node": "n2", "pool": "spare"}},
         ),
         case("backup.verify", "copy", "Verify", {}, {}),
         case(

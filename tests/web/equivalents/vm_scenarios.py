@@ -215,8 +215,12 @@ def snapshots(cluster: WebCluster, _directory: Path) -> Rounds:
     def case(kind: str, vm: str, step: Step, fields: dict[str, Any], expected: Any) -> Case:
         return Case(kind, f"/vms/{vm}/snapshots", [step], fields, expected)
 
-    menu, new = "Actions for old", {"snapshot": "123", "description": AWKWARD}
-    taken = {"vm/take": {"snapshots": {"123": {"state": "ready", "description": AWKWARD}}}}
+    menu, new = "Actions for old", {"snapshot": "123", "description": AWKWARD, "disk_only": True}
+    taken = {
+        "vm/take": {
+            "snapshots": {"123": {"state": "ready", "description": AWKWARD, "memory": False}}
+        }
+    }
     reverted = {"vm/revert": {"state": "stopped", "reverting_to": ""}}
     yield [
         case("snapshot.create", "take", "Take snapshot", new, taken),

@@ -144,7 +144,7 @@ def begin(
     since it was inspected.
     """
     domain = _require_running(connect, uuid, owner, domain_id)
-    return _while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
+    return while_frozen(domain, lambda: domain.backupBegin(backup_xml(files), None, 0))
 
 
 def take_checkpoint(
@@ -168,7 +168,7 @@ def take_checkpoint(
     try:
         _write_cleanup_flags(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
         pull_job.prepare(domain, domain_disks, paths)
-        freeze_result = _while_frozen(
+        freeze_result = while_frozen(
             domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
         )
         pull_job.export_disks(domain, domain_disks, incremental)
@@ -179,7 +179,7 @@ def take_checkpoint(
     return freeze_result
 
 
-def _while_frozen(
+def while_frozen(
     domain: Any, action: Callable[[], object], *, quiesce: bool = True
 ) -> FreezeResult:
     """Freeze the guest's file systems, call only `action`, and thaw them."""

@@ -72,6 +72,8 @@ class DiskCloner:
             clone_source.uuid, self._jobs.clean_up(clone_source.uuid), cancellable=True
         )
         source_state = await self._inspect_source(clone_source)
+        if clone_source.snapshot and source_state.root not in source_state.writable_disks:
+            raise BlixardError(Code.CONFLICT, "the move of the root disk has not finished")
         root = Path(source_state.root)
         await asyncio.to_thread(disk_clone.check_files, root, domain, clone_source, inspect_overlay)
         at_rest = clone_source.snapshot or source_state.domain_id is None

@@ -65,12 +65,9 @@ def inspect(connect: Any, /, *, move: DiskMove, owner: str) -> MoveState:
 
 
 def start(connect: Any, /, *, move: DiskMove, owner: str, activate: Callable[[Any], None]) -> None:
-    """Start copying the disk into the empty image at the target."""
+    """Start copying the disk into the target, which has no content except for snapshots."""
     domain = require_managed(connect, move.uuid, owner)
     disk = _disk(from_xml(definition_xml(domain, live=True)), move)
-    if domain.snapshotNum():
-        message = "the domain has snapshots that were taken outside Blixard: delete them"
-        raise BlixardError(Code.FAILED_PRECONDITION, message)
     if is_shared(move.target) and disk.find("driver[@cache='none']") is None:
         message = "a shared pool needs O_DIRECT, which the guest does not use: stop the VM"
         raise BlixardError(Code.FAILED_PRECONDITION, message)

@@ -161,9 +161,8 @@ def _is_in_pool(definition: Definition) -> bool:
 
 
 def _is_streaming(definition: Definition) -> bool:
-    if _is_in_pool(definition):
-        return False
-    directory = Path(definition.disk_path).parent
+    is_in_pool = _is_in_pool(definition)
+    directory = Path(definition.directory) if is_in_pool else Path(definition.disk_path).parent
     try:
         return bool(definition.disk_path) and streaming_disk.is_streaming(VmFiles(directory))
     except OSError:

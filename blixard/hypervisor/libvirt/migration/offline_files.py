@@ -66,7 +66,7 @@ def collect_domain(
         require_none_exiting()
     files = transfer_names(root, _domain_files(root))
     if layout.since:
-        files = _without_disks(files, Path(root_disk_path(root)))
+        files = _without_disks(files, VmFiles(domain_directory(root), Path(root_disk_path(root))))
     memory = save_path(domain.name(), save_directory)
     if memory.exists():
         files[MEMORY_FILE] = memory
@@ -126,9 +126,9 @@ def is_domain_file(name: str) -> bool:
     return name.startswith((_DOMAIN_FILE_PREFIX, VOLUME_PREFIX))
 
 
-def _without_disks(files: dict[str, Path], root_disk: Path) -> dict[str, Path]:
+def _without_disks(files: dict[str, Path], own_files: VmFiles) -> dict[str, Path]:
     """Return the files to send to a target that has a replica of the disks."""
-    own_files = VmFiles(root_disk.parent)
+    root_disk = own_files.disk
     if own_files.changes(root_disk) not in files.values():
         message = f"the changes of {root_disk} have not been separated for the migration"
         raise BlixardError(Code.FAILED_PRECONDITION, message)

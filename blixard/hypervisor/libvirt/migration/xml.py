@@ -11,8 +11,10 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from xml.etree.ElementTree import Element
 
+from msgspec.structs import replace
+
 from blixard.hypervisor.contract.migration import TargetLayout
-from blixard.hypervisor.host.layout import is_overlay, is_shared
+from blixard.hypervisor.host.layout import VmFiles, enclosing_pool, is_overlay, is_shared
 from blixard.hypervisor.libvirt.xml.disks import (
     CDROM,
     DRIVERS,
@@ -21,10 +23,12 @@ from blixard.hypervisor.libvirt.xml.disks import (
     set_io_mode,
     target,
     volume_name,
+    volumes,
 )
-from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode, root_disk_path
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic, set_source
+from blixard.hypervisor.libvirt.xml.snapshot_disks import set_disk_paths
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -46,6 +50,10 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
         # With the wrong disks on the target, the guest would arrive with parts of its data missing.
         raise _not_migratable_error("the disks on the source and on the target do not match")
     _relocate(root, layout)
+    missing = sorted(layout.volumes.keys() - {volume_name(disk) for _, disk in volumes(root)})
+    if layout.live and (uncopied := [v for v in missing if not is_shared(layout.volumes[v])]):
+        # libvirt copies only the guest's disks, so the volume would be empty on the target.
+        raise _not_migratable_error(f"it lacks volume {uncopied[0]}: restart the VM to attach it")
     return to_xml(root)
 
 
@@ -87,6 +95,12 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
     source's path or network. A revert to the snapshot then reports that resource as missing.
     """
     root = from_xml(xml)
+    # The metadata may date from before a disk moved to another pool.
+    if any(enclosing_pool(Path(root_disk_path(saved))) for saved in root.iterfind("domain")):
+        layout = replace(
+            layout, root_path=layout.root_path or str(VmFiles(Path(layout.directory)).disk)
+        )
+    set_disk_paths(root, {"": layout.root_path, **layout.volumes})
     for domain in (domain for tag in ("domain", "inactiveDomain") for domain in root.iterfind(tag)):
         name = domain.find("name")
         assert name is not None, "every domain has a name element"

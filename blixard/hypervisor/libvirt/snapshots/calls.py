@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -45,13 +45,31 @@ class SnapshotCalls:
             f"list the snapshots of domain {uuid}", list_snapshots
         )
 
-    async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
+    async def snapshot_create(
+        self,
+        uuid: str,
+        name: str,
+        description: str,
+        *,
+        disk_only: bool = False,
+        quiesce: bool = True,
+    ) -> None:
         check_snapshot_name(name)
-        await self._run_locked(check_uuid(uuid), self._create(uuid, name, description))
+        await self._run_locked(
+            check_uuid(uuid), self._create(uuid, name, description, disk_only, quiesce)
+        )
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
         check_snapshot_name(name)
         await self._run_locked(check_uuid(uuid), self._delete(uuid, name))
+
+    async def relocate_snapshots(self, uuid: str, paths: Mapping[str, str]) -> None:
+        await self.client.call_serialized(
+            self.client.guest_pool,
+            f"relocate the snapshots of domain {uuid}",
+            uuid,
+            partial(snapshots.relocate, paths=paths),
+        )
 
     async def record_revert(self, uuid: str, request_number: int) -> None:
         record = partial(
@@ -67,12 +85,19 @@ class SnapshotCalls:
         check_snapshot_name(name)
         await self._run_locked(check_uuid(uuid), self._revert(uuid, name, run, generation_uuid))
 
-    async def _create(self, uuid: str, name: str, description: str) -> None:
+    async def _create(
+        self, uuid: str, name: str, description: str, disk_only: bool, quiesce: bool
+    ) -> None:
         await self.jobs.interrupt(uuid, _INTERRUPTION)
         operation = f"take snapshot {name!r} of domain {uuid}"
         tpm_directory = self.client.tpm_state_directory
         create = partial(
-            snapshots.create, name=name, description=description, tpm_directory=tpm_directory
+            snapshots.create,
+            name=name,
+            description=description,
+            tpm_directory=tpm_directory,
+            disk_only=disk_only,
+            quiesce=quiesce,
         )
         disks: list[Path] = []
         try:
@@ -88,6 +113,9 @@ class SnapshotCalls:
                 with suppress(BlixardError):  # the first error is the cause
                     await self._discard(uuid, name, disks)
             raise
+        finally:
+            if disk_only:  # Repeat a thaw that has failed, and remove the note of the freeze.
+                self.jobs.schedule_cleanup()
 
     async def _discard(self, uuid: str, name: str, disks: list[Path]) -> None:
         """Remove the parts of a snapshot that has failed."""

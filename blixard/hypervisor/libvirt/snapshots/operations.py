@@ -10,7 +10,7 @@ https://libvirt.org/formatsnapshot.html.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 from xml.etree.ElementTree import Element, SubElement
@@ -28,19 +28,26 @@ from blixard.hypervisor.libvirt.connection.errors import (
     suppress_errors,
 )
 from blixard.hypervisor.libvirt.domain.lifecycle import destroy
-from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
+from blixard.hypervisor.libvirt.domain.lookup import (
+    find_managed,
+    read_persistent_definition,
+    require_managed,
+)
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
 from blixard.hypervisor.libvirt.networks.saved_nics import (
     check_former_networks,
     use_current_networks,
 )
 from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
+from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.identity import replace_generation_id
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
+from blixard.hypervisor.libvirt.xml.snapshot_disks import set_disk_paths
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -75,14 +82,23 @@ def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, 
 
 
 def create(
-    connect: Any, /, *, uuid: str, owner: str, name: str, description: str, tpm_directory: Path
+    connect: Any,
+    /,
+    *,
+    uuid: str,
+    owner: str,
+    name: str,
+    description: str,
+    tpm_directory: Path,
+    disk_only: bool = False,
+    quiesce: bool = True,
 ) -> list[Path]:
     """Take a snapshot. Also succeeds if the snapshot exists, or an earlier attempt completes it.
 
     libvirt refuses to snapshot a domain whose UEFI variables are in a raw file, so QEMU is asked
     directly. A stopped UEFI domain has no QEMU process, so this function returns the paths of its
     disks instead. The caller must then create the snapshot in these files, and call `register`.
-    Otherwise the result is empty.
+    The same applies to a stopped domain with `disk_only`. Otherwise the result is empty.
     """
     domain = require_managed(connect, uuid, owner)
     if _find(domain, name) is not None:
@@ -93,25 +109,30 @@ def create(
             "the domain has saved memory, which a disk snapshot would not include: start the "
             "domain first",
         )
-    _check_space(domain)
+    if not disk_only:
+        _check_space(domain)
     definition = from_xml(domain.XMLDesc())
     boot_state.save(domain, name, tpm_directory)  # first, so that no snapshot lacks this state
     if domain.isActive():
         activate_disks(domain)
-    elif uefi.variables_path(definition):
+    elif disk_only or uefi.variables_path(definition):
         return [
             Path(source.get("file", "")) for source in uefi.writable_sources(definition).values()
         ]
     snapshot = _snapshot_element(name, description)
     try:
-        if uefi.variables_path(definition):
+        if disk_only:
+            uefi.save_disks(domain, name, quiesce=quiesce)
+            uefi.define_metadata(domain, snapshot, disk_only=True)
+        elif uefi.variables_path(definition):
             uefi.save(domain, name)
             uefi.define_metadata(domain, snapshot)
         else:
             domain.snapshotCreateXML(to_xml(snapshot))
     except (libvirt.libvirtError, BlixardError) as error:
         if _find(domain, name) is None:
-            _raise_if_known_cause(domain, error)
+            if not disk_only:
+                _raise_if_known_cause(domain, error)
             raise
     return []
 
@@ -128,7 +149,7 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
     snapshot, flags = _find(domain, name), 0
     if domain.isActive():
         activate_disks(domain)
-        if uefi.variables_path(from_xml(domain.XMLDesc())):
+        if snapshot is None or uefi.variables_path(from_xml(domain.XMLDesc())):
             uefi.delete(domain, name)
             flags = libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY
     try:
@@ -138,6 +159,15 @@ def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
         if _find(domain, name) is not None:
             raise
     nvram_tpm.store_for_snapshot(boot_state.domain_files(domain), name, None)
+
+
+def relocate(connect: Any, /, *, uuid: str, owner: str, paths: Mapping[str, str]) -> None:
+    """Implement `SnapshotBackend.relocate_snapshots`."""
+    domain = find_managed(connect, uuid, owner)
+    for snapshot in () if domain is None else domain.listAllSnapshots():
+        root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
+        if set_disk_paths(root, paths):
+            _redefine(domain, snapshot, root)
 
 
 def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int) -> None:
@@ -185,6 +215,8 @@ def revert(
     power, definition = _power_state(root), root.find("domain")
     is_uefi = definition is not None and bool(uefi.variables_path(definition))
     state = nvram_tpm.load_for_snapshot(boot_state.domain_files(domain), name)
+    if definition is not None:  # A disk may have moved to a shared pool since the last start.
+        give_to_qemu(connect, paths=disk_paths(definition))
     if is_saved(domain):
         # Discard the managed save, which matches the disks before the revert. Resuming from it
         # would corrupt the reverted file systems.
@@ -245,8 +277,11 @@ def _update_definition(
         changed |= use_current_networks(saved, nics)
         if generation_uuid:
             changed |= replace_generation_id(saved, generation_uuid)
-    if not changed:
-        return
+    if changed:
+        _redefine(domain, snapshot, root)
+
+
+def _redefine(domain: Any, snapshot: Any, root: Element) -> None:
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
     if snapshot.isCurrent():
         flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT

@@ -5,6 +5,9 @@ QEMU also refuses the commands with which libvirt loads and deletes snapshots. T
 commands that take an explicit list of disks, and omits the raw file from that list. libvirt still
 stores the metadata. See docs/development/decisions/100-snapshots-and-migration.md.
 
+libvirt cannot take an internal snapshot of an active guest without its memory either, so disk-only
+snapshots use these commands too.
+
 Functions that take a ``virDomain`` block, and may raise libvirtError.
 """
 
@@ -19,6 +22,7 @@ import libvirt
 
 from blixard.hypervisor.disks.changes import NOT_FOUND_TEXTS
 from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.libvirt.checkpoints.backup_job import while_frozen
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import block_node_name, qmp_command
 from blixard.hypervisor.libvirt.domain.nvram import write_variables
 from blixard.hypervisor.libvirt.xml.disks import target
@@ -52,6 +56,25 @@ def save(domain: Any, name: str) -> None:
     _run_job(domain, "snapshot-save", name)
 
 
+def save_disks(domain: Any, name: str, *, quiesce: bool) -> None:
+    """Store an active guest's disks at one instant, without the memory. Works with any firmware."""
+    live, persistent = (
+        {source.get("file") for source in writable_sources(from_xml(xml)).values()}
+        for xml in (domain.XMLDesc(), domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    )
+    if live != persistent:  # A revert changes the disks of the persistent definition.
+        message = "a change of the VM's volumes has not reached the guest: restart the VM first"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    delete(domain, name)  # an interrupted attempt may have left a snapshot without metadata
+    actions = [
+        {"type": "blockdev-snapshot-internal-sync", "data": {"device": node, "name": name}}
+        for node in _nodes(domain).values()
+    ]
+    while_frozen(
+        domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
+    )
+
+
 def delete(domain: Any, name: str) -> None:
     """Delete a snapshot from those disks of an active guest that have it."""
     for node in _nodes(domain).values():
@@ -62,15 +85,17 @@ def delete(domain: Any, name: str) -> None:
                 raise
 
 
-def define_metadata(domain: Any, snapshot: Element) -> None:
+def define_metadata(domain: Any, snapshot: Element, *, disk_only: bool = False) -> None:
     """Register a snapshot that was just stored in the disks, as libvirt would have done.
 
     :param snapshot: a ``<domainsnapshot>`` with the name and the description.
+    :param disk_only: describe the snapshot as that of a stopped guest.
     """
     state = "shutoff"
-    definition = from_xml(domain.XMLDesc(_PORTABLE_XML))
+    flags = _PORTABLE_XML | (libvirt.VIR_DOMAIN_XML_INACTIVE if disk_only else 0)
+    definition = from_xml(domain.XMLDesc(flags))
     snapshot.append(definition)
-    if domain.isActive():
+    if domain.isActive() and not disk_only:
         state = "running" if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING else "paused"
         inactive = from_xml(domain.XMLDesc(_PORTABLE_XML | libvirt.VIR_DOMAIN_XML_INACTIVE))
         inactive.tag = "inactiveDomain"

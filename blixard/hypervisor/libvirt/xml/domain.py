@@ -100,6 +100,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     nics: tuple[NicDefinition, ...]
     disk_path: str = ""
+    directory: str = ""
     volumes: frozenset[str] = frozenset()
     changed: tuple[str, ...] = ()
     boot_revision: int = 0
@@ -194,6 +195,7 @@ def read_definition(xml: str) -> Definition | None:
         revision=mark.revision,
         nics=read_nics(root),
         disk_path=root_disk_path(root),
+        directory=mark.directory,
         volumes=frozenset(volume_name(disk) for _, disk in volumes(root)),
         changed=drifted_parts(element.attrib, root),
         boot_revision=mark.boot_revision,

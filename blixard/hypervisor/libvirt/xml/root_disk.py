@@ -20,7 +20,8 @@ def add_sources(disk: Element, domain: Domain) -> None:
     if not domain.overlay.is_streamed:
         disk.extend(_local_sources(domain.overlay))
         return
-    SubElement(disk, "source", file=str(VmFiles(Path(domain.directory)).streaming_disk))
+    files = VmFiles(Path(domain.directory), Path(domain.overlay.path))
+    SubElement(disk, "source", file=str(files.streaming_disk))
     backing = SubElement(disk, "backingStore", type="network")
     SubElement(backing, "format", type=domain.overlay.base_format)
     export = SubElement(backing, "source", protocol="nbd", name="image")

@@ -8,6 +8,7 @@ import { ChangeDialog, Checkbox, Facts, Segmented, SelectField, TextField } from
 import { bytes, count, dateTime, mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
+import { PoolField } from "../pools/pool-field.js";
 import { useHostOptions } from "./dialogs.js";
 
 /** @typedef {{backup: Schema<"VmBackup">, onClose: () => void}} BackupDialogProps */
@@ -80,6 +81,7 @@ function restorePlan({ vm }) {
 export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
   const existing = useVm(name);
   const [mode, setMode] = useState("new");
+  const [pool, setPool] = useState("");
   const [newName, setNewName] = useState(existing ? `${name}-restored` : name);
   const [node, setNode] = useState("");
   const [start, setStart] = useState(false);
@@ -97,7 +99,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
         keep_identity: keepIdentity,
         drop_labels: dropLabels ? ["*"] : [],
       };
-  const request = { name, backup: id, store, ...target, power: start ? "running" : "stopped" };
+  const request = { name, backup: id, store, ...target, ...(pool && { pool }), power: start ? "running" : "stopped" };
   const modes = [
     { value: "new", label: "As a new VM" },
     { value: "replace", label: `Over ${name}` },
@@ -124,6 +126,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
         ${!replace && html`<${TextField} label="Name" name="new_name" required value=${newName} onChange=${setNewName} />`}
         ${(!replace || lostHost) && html`<${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />`}
       </div>
+      <${PoolField} name="pool" automatic=${replace ? "Keep the current pools" : "As in the backup"} value=${pool} onChange=${setPool} />
       ${!existing && html`<${Checkbox} label="Keep the original UUID and addresses" name="keep_identity" value=${keepIdentity} onChange=${setKeepIdentity} />`}
       ${
         lostHost &&
@@ -160,9 +163,10 @@ export function RestoreDiskDialog({ backup, onClose }) {
   const { id, name, store, created_at_ms } = backup;
   const [disk, setDisk] = useState("");
   const [volume, setVolume] = useState(`${name}-restored`);
+  const [pool, setPool] = useState("");
   const [node, setNode] = useState("");
   const hosts = useHostOptions("Automatic");
-  const request = { name, backup: id, store, node, disk, volume };
+  const request = { name, backup: id, store, node, disk, volume, ...(pool && { pool }) };
   return html`
     <${ChangeDialog}
       kind="backup.restore-disk"
@@ -182,6 +186,7 @@ export function RestoreDiskDialog({ backup, onClose }) {
         <${TextField} label="New volume" name="volume" required value=${volume} onChange=${setVolume} />
         <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
       </div>
+      <${PoolField} name="pool" value=${pool} onChange=${setPool} />
     <//>
   `;
 }

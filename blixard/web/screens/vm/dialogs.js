@@ -15,6 +15,7 @@ import {
 } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useNodes, useSynced, useVm } from "../../store/cluster.js";
+import { PoolField } from "../pools/pool-field.js";
 import { previewState } from "./power-dialogs.js";
 
 /** @import { VmDialogProps } from "./power-dialogs.js" */
@@ -148,11 +149,12 @@ export function FailoverDialog({ vm: { name, node, state, on_shared_pool }, onCl
 export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
   const [clone, setClone] = useState(`${name}-clone`);
   const [source, setSource] = useState(snapshot);
+  const [pool, setPool] = useState("");
   const [start, setStart] = useState(false);
   const snapshots = useCall("VmService/ListVmSnapshots", { name }).data?.snapshots ?? [];
   const ready = snapshots.filter(({ state }) => state === "ready").map((each) => each.name);
   const request = {
-    spec: { name: clone },
+    spec: { name: clone, ...(pool && { pool }) },
     clone_of: name,
     from_snapshot: source,
     state: start ? "started" : "present",
@@ -184,6 +186,7 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
           />
         `
       }
+      <${PoolField} name="spec.pool" automatic="Same as ${name}" value=${pool} onChange=${setPool} />
       <${Checkbox} label="Start the clone" name="state" value=${start} onChange=${setStart} />
     <//>
   `;

@@ -3,6 +3,7 @@ import {
   Button,
   Card,
   ChangeDialog,
+  Checkbox,
   Empty,
   Menu,
   openDialog,
@@ -22,7 +23,6 @@ import { CloneDialog } from "./dialogs.js";
 /** @typedef {Schema<"VmSnapshot">} Snapshot */
 
 const POWER_AFTER_REVERT = [
-  { value: "", label: "As in the snapshot" },
   { value: "running", label: "Running" },
   { value: "stopped", label: "Stopped" },
 ];
@@ -33,16 +33,18 @@ function TakeSnapshotDialog({ vm, onClose }) {
     () => `snapshot-${dateTime(Date.now()).slice(0, 16).replace(/[-:]/g, "").replace(" ", "-")}`,
   );
   const [description, setDescription] = useState("");
-  const content = isOff(vm)
-    ? "The snapshot contains the disks."
-    : "The snapshot contains the disks and the memory. The guest is paused while its memory is saved.";
+  const [diskOnly, setDiskOnly] = useState(false);
+  const content =
+    isOff(vm) || diskOnly
+      ? "The snapshot contains the disks."
+      : "The snapshot contains the disks and the memory. The guest is paused while its memory is saved.";
   return html`
     <${ChangeDialog}
       kind="snapshot.create"
       title="Take a snapshot of ${vm.name}"
       confirm="Take snapshot"
       method="VmService/CreateVmSnapshot"
-      request=${snapshot ? { name: vm.name, snapshot, description } : null}
+      request=${snapshot ? { name: vm.name, snapshot, description, ...(diskOnly && { disk_only: true }) } : null}
       dryRun
       summary=${content}
       success="Taking the snapshot ${snapshot}"
@@ -50,6 +52,7 @@ function TakeSnapshotDialog({ vm, onClose }) {
     >
       <${TextField} label="Name" name="snapshot" required value=${snapshot} onChange=${setSnapshot} />
       <${TextField} label="Description" name="description" value=${description} onChange=${setDescription} />
+      ${!isOff(vm) && html`<${Checkbox} label="Disks only" name="disk_only" hint="The guest is not paused. After a revert, it has to boot." value=${diskOnly} onChange=${setDiskOnly} />`}
     <//>
   `;
 }
@@ -57,6 +60,8 @@ function TakeSnapshotDialog({ vm, onClose }) {
 /** @param {VmDialogProps & {snapshot: Snapshot}} props */
 function RevertDialog({ vm: { name }, snapshot, onClose }) {
   const [power, setPower] = useState("");
+  const later = (snapshot.later_volumes ?? []).join(", ");
+  const unchanged = later && ` Volumes that were attached later keep their data: ${later}.`;
   return html`
     <${ChangeDialog}
       kind="snapshot.revert"
@@ -66,11 +71,11 @@ function RevertDialog({ vm: { name }, snapshot, onClose }) {
       method="VmService/RevertVmSnapshot"
       request=${{ name, snapshot: snapshot.name, ...(power && { power }) }}
       dryRun
-      summary="Everything that the guest has written since ${dateTime(snapshot.created_at_ms)} is lost. The VM's settings stay as they are."
+      summary="Everything that the guest has written since ${dateTime(snapshot.created_at_ms)} is lost. The VM's settings stay as they are.${unchanged}"
       success="Reverting ${name}"
       onClose=${onClose}
     >
-      <${SelectField} label="State afterwards" name="power" options=${POWER_AFTER_REVERT} value=${power} onChange=${setPower} />
+      <${SelectField} label="State afterwards" name="power" options=${[{ value: "", label: snapshot.disk_only ? "Default (stopped)" : "As in the snapshot" }, ...POWER_AFTER_REVERT]} value=${power} onChange=${setPower} />
     <//>
   `;
 }
@@ -143,14 +148,12 @@ export function Snapshots({ vm, row, allows }) {
     },
     { id: "actions", label: "Actions", hideLabel: true, align: "end", cell: menu },
   ];
-  const obstacle = vm.spec.tpm ? "a TPM" : vm.spec.firmware === "uefi" && "UEFI firmware";
   const take =
-    !obstacle &&
     allows("VmService/CreateVmSnapshot") &&
     html`<${Button} icon="plus" onClick=${() => openDialog(TakeSnapshotDialog, { vm: row })}>Take snapshot<//>`;
   const empty = html`
     <${Empty} icon="snapshot" title="No snapshots">
-      ${obstacle ? `A VM with ${obstacle} cannot have snapshots. Use backups instead.` : "A snapshot lets you undo changes in the guest. It is stored in the VM's own disks, so it is not a backup."}
+      A snapshot lets you undo changes in the guest. It is stored in the VM's own disks, so it is not a backup.
     <//>
   `;
   return html`

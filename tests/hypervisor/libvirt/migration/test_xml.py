@@ -176,3 +176,20 @@ def test_a_disk_that_has_left_a_shared_pool_drops_native_aio_together_with_direc
     domain = full_domain()
     moved = source_xml(domain).replace('cache="none"', 'cache="none" io="native"')
     assert "native" not in relocate_domain(moved, layout_of(on_target(domain)))
+
+
+def test_a_guest_that_lacks_a_volume_is_not_live_migrated():
+    domain = full_domain()
+    layout = replace(layout_of(on_target(domain)), live=True)
+    with pytest.raises(BlixardError, match="lacks volume data"):
+        relocate_domain(source_xml(replace(domain, disks=())), layout)
+
+
+def test_snapshot_from_before_a_move_gets_the_current_path():
+    domain, path = full_domain(), f"/mnt/blixard-shared-{'0' * 16}/vms/web/root.qcow2"
+    layout = replace(layout_of(on_target(domain)), root_path=path)
+    found = relocate_snapshot(f"<domainsnapshot>{source_xml(domain)}</domainsnapshot>", layout)
+    assert path in found
+    assert domain.overlay.path not in found
+    moved_back = relocate_snapshot(found, layout_of(on_target(domain)))
+    assert f"{DIRECTORY}/root.qcow2" in moved_back

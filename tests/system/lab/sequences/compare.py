@@ -10,9 +10,9 @@ from blixard.replication import index
 from blixard.replication.pieces import read_piece
 from blixard.replication.replica import MERGE_DELTAS
 from tests.system.lab.moves.host import Host
-from tests.system.lab.sequences.cluster import DATA, Cluster, wait_resolved
+from tests.system.lab.sequences.cluster import DATA, Cluster, pool_roots, wait_resolved
 from tests.system.lab.sequences.guest import BOOT_SECTOR
-from tests.system.lab.sequences.model import ROOT, Disk, Model, Vm
+from tests.system.lab.sequences.model import LOCAL_POOL, ROOT, Disk, Model, Vm
 
 _RAW_COPY = "/run/sequences.raw"
 _matched: set[tuple[object, ...]] = set()
@@ -112,6 +112,8 @@ def _check_replica(cluster: Cluster, name: str, vm: Vm, applied_at_ms: int) -> N
         if status is None or not (replicas := [r for r in status.copies if r.taken_at_ms]):
             return f"there is no complete replica: {status}"
         host, directory = cluster.hosts[replicas[0].node], f"{DATA}/standby/{record.uuid}"
+        if host.path(f"{directory}/pool.note").exists():
+            directory = f"{pool_roots(host)[LOCAL_POOL]}/standby/{record.uuid}"
         stored = index.read(host.path(directory))
         if stored.whole is None or len(stored.deltas) >= MERGE_DELTAS:
             return f"{host.name} has not merged the replica: {stored}"

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from blixard.model.vm import WaitCondition
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import (
-    DATA,
     STORE,
     TIMEOUT_SECONDS,
     Cluster,
@@ -16,7 +15,6 @@ from tests.system.lab.sequences.cluster import (
 )
 
 _FILE_PATTERNS = (
-    f"{DATA}/standby/*",
     f"{STORE}/packs/*/*",
     "/etc/libvirt/qemu/*.xml",
     "/run/libvirt/qemu/*.xml",
@@ -58,7 +56,9 @@ def check_logs(cluster: Cluster, since: float) -> None:
 
 def _leftovers(host: Host) -> Iterator[str]:
     disks = (
-        f"{root}/{kind}/*" for root in pool_roots(host).values() for kind in ("vms", "volumes")
+        f"{root}/{kind}/*"
+        for root in pool_roots(host).values()
+        for kind in ("vms", "volumes", "standby")
     )
     root = host.path("/")
     for pattern in (*disks, *_FILE_PATTERNS):

@@ -91,10 +91,12 @@ class Vm:
         return self.power is Power.STOPPED or not (self.snapshots and self.pools > {SHARED_POOL})
 
     def disks_at(self, snapshot: str) -> Disks:
-        """Return the disks with a snapshot's data. A disk that has grown since keeps its size."""
+        """Return a snapshot's disks with their data. A disk that has grown since keeps its size."""
         saved = self.snapshots[snapshot].disks
         return {
-            label: replace(disk, fills=saved[label].fills) for label, disk in self.disks.items()
+            label: replace(disk, fills=saved[label].fills)
+            for label, disk in self.disks.items()
+            if label in saved
         }
 
 

@@ -29,10 +29,10 @@ _OPTIONS_BY_STATE = {
     "absent": ("name", "backup", "node"),
     "verified": ("name", "backup", "all", "node"),
     "restored": (
-        *("name", "backup", "node", "new_name", "replace", "keep_identity", "without_user_data"),
+        *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels"),
     ),
-    "disk_restored": ("name", "backup", "node", "new_volume", "disk", "tenant"),
+    "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant"),
     "file_restored": ("name", "backup", "node", "disk", "partition", "path", "dest"),
     "initialized": ("node",),
 }
@@ -287,6 +287,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         request.update(
             new_labels=string_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or []
         )
+    request.update(_pool_field(params))
     request["power"] = "running" if params["start"] else "stopped"
     try:
         last = client.stream_last("VmService/RestoreVm", request, IDLE_TIMEOUT_SECONDS)
@@ -318,6 +319,11 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     return result
 
 
+def _pool_field(params: dict) -> dict:
+    """Older daemons refuse the field, even if it is empty."""
+    return {"pool": params["pool"]} if params.get("pool") else {}
+
+
 def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _single_backup_id(params), params["new_volume"]
     try:
@@ -329,6 +335,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
             raise
     request = dict(_store_fields(params), backup=backup, volume=name, dry_run=check_mode)
     request.update({option: params[option] or "" for option in ("name", "disk", "tenant")})
+    request.update(_pool_field(params))
     last = client.stream_last("VmService/RestoreVmDisk", request, IDLE_TIMEOUT_SECONDS)
     source = f"volume {params['disk']}" if params["disk"] else "the root disk"
     return {

@@ -82,6 +82,13 @@ options:
     description: The failed node. A VM that is on another node is not changed, so the task is idempotent.
     type: str
     version_added: "0.11.0"
+  pool:
+    description:
+      - The storage pool into which the restored disks are written. V(default) is the node's data directory.
+      - If omitted, a replaced VM keeps its pools, a new VM gets the pool in the backup, and the volume of
+        O(state=disk_restored) is in the data directory.
+    type: str
+    version_added: "0.14.0"
   keep_identity:
     description: >-
       Give the new VM the UUID, cloud-init instance ID and addresses of the original VM, which must

@@ -15,6 +15,7 @@ description:
   - A snapshot contains the VM's disks, UEFI variables and TPM state and, if the VM is running, its
     memory. The guest is paused while its memory is saved.
   - Snapshots are stored inside the VM's disk and migrate with the VM.
+  - A revert does not change a volume that was attached after the snapshot.
 options:
   name:
     description: Name of the VM.
@@ -58,6 +59,14 @@ options:
   description:
     description: Free-form description of a new snapshot.
     type: str
+  disk_only:
+    description:
+      - Omit the memory from a new snapshot, so that the guest is not paused. The guest agent freezes the
+        file systems meanwhile. Without an agent, the snapshot is crash-consistent.
+      - After a revert to such a snapshot, the VM is stopped unless O(power=running).
+    type: bool
+    default: false
+    version_added: "0.14.0"
   power:
     description:
       - Power state of the VM after O(state=reverted).
@@ -143,6 +152,8 @@ snapshot:
     state: ready
     created_at_ms: 1790000000000
     memory: true
+    disk_only: false
+    later_volumes: []
     power: running
     disk_mib: 20480
     code: ""

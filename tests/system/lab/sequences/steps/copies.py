@@ -100,9 +100,10 @@ class BackUp(Step):
 
 @dataclass(frozen=True)
 class Restore(Step):
-    """Restore a backup as the new VM `vm`."""
+    """Restore a backup as the new VM `vm`. An empty `pool` keeps the pool."""
 
     backup: str
+    pool: str = ""
 
     weight = 1.5
 
@@ -110,20 +111,22 @@ class Restore(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         for name, backup in model.backups.items():
             if len(model.vms) < VMS_MAX and not backup.was_restored:
-                yield cls(model.new_name("v"), name)
+                yield cls(model.new_name("v"), name, random.choice(("", *POOLS)))
 
     def run(self, cluster: Cluster, model: Model) -> None:
         backup = model.backups[self.backup]
         cluster.client.restore_vm(
-            backup.vm, backup=cluster.backup_ids[self.backup], new_name=self.vm
+            backup.vm, backup=cluster.backup_ids[self.backup], new_name=self.vm, pool=self.pool
         )
         cluster.learn_volume_names(self.vm, copied_disks(backup.disks, self.vm))
 
     def apply(self, model: Model) -> None:
         backup = model.backups[self.backup]
         backup.was_restored = True
-        disks = copied_disks(backup.disks, self.vm)
-        model.vms[self.vm] = Vm(disks, Power.STOPPED, backup.is_replicated)
+        disks = copied_disks(backup.disks, self.vm, self.pool)
+        model.vms[self.vm] = Vm(
+            disks, Power.STOPPED, backup.is_replicated and self.pool != SHARED_POOL
+        )
 
 
 @dataclass(frozen=True)
@@ -131,6 +134,7 @@ class RestoreInPlace(Step):
     """Replace the disks of a stopped VM with a backup that has the same volumes."""
 
     backup: str
+    pool: str = ""
 
     weight = 4.0
     refused_during = DURING_MOVE | DURING_DETACH
@@ -141,16 +145,19 @@ class RestoreInPlace(Step):
         if current.power is Power.STOPPED and not current.snapshots:
             for name, backup in model.backups.items():
                 if backup.vm == vm and backup.disks.keys() == current.disks.keys():
-                    yield cls(vm, name)
+                    yield cls(vm, name, random.choice(("", *POOLS)))
 
     def run(self, cluster: Cluster, model: Model) -> None:
-        cluster.client.restore_vm(self.vm, backup=cluster.backup_ids[self.backup], replace=True)
+        cluster.client.restore_vm(
+            self.vm, backup=cluster.backup_ids[self.backup], replace=True, pool=self.pool
+        )
 
     def apply(self, model: Model) -> None:
         vm, backup = model.vms[self.vm], model.backups[self.backup]
         backup.was_restored = True
         vm.disks = {
-            label: replace(disk, pool=vm.disks[label].pool) for label, disk in backup.disks.items()
+            label: replace(disk, pool=self.pool or vm.disks[label].pool)
+            for label, disk in backup.disks.items()
         }
         vm.is_replicated = backup.is_replicated and SHARED_POOL not in vm.pools
 

@@ -113,8 +113,6 @@ class Attach(Step):
 
     def refusal(self, model: Model) -> str:
         vm = model.vms[self.vm]
-        if vm.snapshots:
-            return HAS_SNAPSHOTS
         is_shared = self._volume(model).pool == SHARED_POOL
         return REPLICA_OF_SHARED_DISK if vm.is_replicated and is_shared else ""
 
@@ -147,7 +145,8 @@ class Detach(Step):
             yield from (cls(vm, label) for label in model.vms[vm].volumes)
 
     def refusal(self, model: Model) -> str:
-        return HAS_SNAPSHOTS if model.vms[self.vm].snapshots else ""
+        snapshots = model.vms[self.vm].snapshots.values()
+        return HAS_SNAPSHOTS if any(self.disk in saved.disks for saved in snapshots) else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         disks = dict(model.vms[self.vm].disks)
@@ -177,8 +176,6 @@ class Move(Step):
 
     def refusal(self, model: Model) -> str:
         vm = model.vms[self.vm]
-        if vm.snapshots:
-            return HAS_SNAPSHOTS
         return REPLICA_OF_SHARED_DISK if vm.is_replicated and self.pool == SHARED_POOL else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:

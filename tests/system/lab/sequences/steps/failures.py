@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
-from blixard.model.pool import DEFAULT_POOL
 from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_recovery import OldDiskState
 from tests.system.lab.moves.host import Host
@@ -97,7 +96,6 @@ class FailOver(Step):
         vm = model.vms[self.vm]
         vm.attachable.clear()
         if vm.is_replicated:
-            vm.disks = {label: replace(disk, pool=DEFAULT_POOL) for label, disk in vm.disks.items()}
             vm.snapshots.clear()
 
     def _check_and_delete_old_disks(self, cluster: Cluster, host: Host, vm: Vm) -> None:

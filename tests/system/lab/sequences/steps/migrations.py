@@ -22,7 +22,10 @@ from tests.system.lab.sequences.steps.base import (
 
 @dataclass(frozen=True)
 class Migrate(Step):
-    """Migrate a VM: live if the guest is running or paused, and otherwise offline."""
+    """Migrate a VM: live if the guest is running or paused, and otherwise offline.
+
+    With 0 `hops`, the target is the node of the replica, and the migration must use the replica.
+    """
 
     hops: int
 
@@ -41,13 +44,21 @@ class Migrate(Step):
         operation = self._begin(cluster)
         cluster.wait_operation(operation)
         assert cluster.client.vm(self.vm).node == operation.target
+        if not self.hops:
+            use = cluster.client.operation(operation.id).replica
+            assert use is not None
+            assert use.used, use.reason
         _wait_cleaned_up(cluster, self.vm)
 
     def apply(self, model: Model) -> None:
         model.vms[self.vm].attachable.clear()
 
     def _begin(self, cluster: Cluster, mib_per_second: int = 0) -> Operation:
-        target = cluster.node_after(cluster.client.vm(self.vm).node, self.hops)
+        vm = cluster.client.vm(self.vm)
+        target = cluster.node_after(vm.node, self.hops)
+        if not self.hops:
+            assert vm.status.protection is not None
+            target = vm.status.protection.copies[0].node
         return cluster.client.migrate_vm(self.vm, target, mib_per_second=mib_per_second)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from random import Random
 
+from blixard.model.vm import Power
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
     ROOT,
@@ -14,6 +15,7 @@ from tests.system.lab.sequences.model import (
 )
 from tests.system.lab.sequences.steps.base import (
     DURING_DETACH,
+    DURING_MOVE,
     Step,
 )
 
@@ -25,17 +27,18 @@ class TakeSnapshot(Step):
     """Take a snapshot, which must include all changes that were requested before."""
 
     name: str
+    disk_only: int = 0
 
     copies_disks = True
-    refused_during = DURING_DETACH | {"move": "is moving to|has not moved to"}
+    refused_during = DURING_DETACH | DURING_MOVE
 
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms[vm].snapshots) < SNAPSHOTS_MAX:
-            yield cls(vm, model.new_name("s"))
+            yield cls(vm, model.new_name("s"), random.randrange(2))
 
     def run(self, cluster: Cluster, model: Model) -> None:
-        cluster.client.create_snapshot(self.vm, self.name)
+        cluster.client.create_snapshot(self.vm, self.name, disk_only=bool(self.disk_only))
         reply = cluster.client.wait_snapshot(self.vm, self.name, timeout_seconds=TIMEOUT_SECONDS)
         size_mib = model.vms[self.vm].disks[ROOT].size_mib
         assert reply.snapshot is not None
@@ -43,7 +46,9 @@ class TakeSnapshot(Step):
 
     def apply(self, model: Model) -> None:
         vm = model.vms[self.vm]
-        vm.snapshots[self.name] = Snapshot(dict(vm.disks), vm.power)
+        vm.snapshots[self.name] = Snapshot(
+            dict(vm.disks), Power.STOPPED if self.disk_only else vm.power
+        )
 
 
 @dataclass(frozen=True)
@@ -54,6 +59,7 @@ class Revert(Step):
 
     weight = 3.0
     leaves_work = True
+    refused_during = DURING_MOVE
 
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
@@ -65,7 +71,7 @@ class Revert(Step):
 
     def apply(self, model: Model) -> None:
         vm = model.vms[self.vm]
-        vm.disks, vm.power = vm.disks_at(self.name), vm.snapshots[self.name].power
+        vm.disks, vm.power = vm.disks | vm.disks_at(self.name), vm.snapshots[self.name].power
 
 
 @dataclass(frozen=True)
@@ -74,7 +80,8 @@ class DeleteSnapshot(Step):
 
     name: str
 
-    weight = 5.0
+    weight = 1.5
+    refused_during = DURING_MOVE
 
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:

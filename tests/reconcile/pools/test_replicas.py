@@ -1,0 +1,96 @@
+"""Replicas in local pools, on in-process hosts."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.pools import DropPool, PutPool
+from blixard.model.standby import Protect
+from blixard.reconcile.pools.paths import root_of
+from blixard.scheduler.replication.failover import plan_failover
+from tests.reconcile.pools.test_hosts import fail_over, hosts, request_pool, root_file, wait_moved
+from tests.support.clusters.in_process_hosts import Hosts
+
+__all__ = ["hosts"]
+
+
+async def replicated_vm(hosts: Hosts, tmp_path: Path) -> tuple[str, str]:
+    """Create a VM in the pool `fast`. Return its UUID and the node of its complete replica."""
+    (tmp_path / "tiny").write_bytes(bytes(512))
+    uuid = (await hosts.vm(pool="fast", protect=Protect(copies=1, every_seconds=1))).uuid
+    await hosts.until(lambda: hosts.state.vms[uuid].has_copy)
+    return uuid, hosts.state.vms[uuid].kept_standbys[0].node
+
+
+def limit_pool(hosts: Hosts, *nodes: str) -> PutPool:
+    pool = hosts.state.pools["fast"]
+    return PutPool(spec=replace(pool.spec, nodes=nodes), id=pool.id, expect_revision=pool.revision)
+
+
+async def test_a_failover_renames_the_replica_within_the_pool(hosts: Hosts, tmp_path: Path) -> None:
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    (replica,) = tmp_path.rglob("disk-*.qcow2")
+    assert replica.is_relative_to(tmp_path / "fast")
+    await hosts["n1"].stop()
+    await fail_over(hosts, uuid, node)
+    vm = hosts.state.vms[uuid]
+    assert (vm.spec.pool, vm.location.pool, vm.location.turn) == ("fast", "fast", 1)
+    assert root_file(hosts, uuid).exists()
+
+
+async def test_a_vm_migrates_onto_its_replica_and_back(hosts: Hosts, tmp_path: Path) -> None:
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    for source, target in (("n1", node), (node, "n1")):
+        operation = await hosts.wait_finished(hosts.migrate("web1", target))
+        assert operation.replica
+        assert operation.replica.since, operation.replica.reason
+        (replica,) = hosts.state.vms[uuid].kept_standbys
+        assert (replica.node, replica.pool, replica.is_whole) == (source, "fast", True)
+        (file,) = tmp_path.rglob("disk-*.qcow2")
+        assert file.is_relative_to(root_of(hosts.state.pools["fast"], source))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "pool"), [(("n1",), ""), (("n1", "n2"), "fast"), (("n1", "n3"), "fast")]
+)
+async def test_a_node_with_the_pool_is_preferred(
+    hosts: Hosts, tmp_path: Path, nodes: tuple[str, ...], pool: str
+) -> None:
+    hosts.commit(limit_pool(hosts, *nodes))
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    await hosts["n1"].stop()
+    await fail_over(hosts, uuid, node)
+    assert hosts.state.vms[uuid].spec.pool == hosts.state.vms[uuid].location.pool == pool
+
+
+async def test_a_replica_stays_in_its_pool_when_the_vm_moves(hosts: Hosts, tmp_path: Path) -> None:
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    request_pool(hosts, uuid, "")
+    await wait_moved(hosts, uuid, "")
+    for command in (DropPool(name="fast"), limit_pool(hosts, "n1")):
+        assert "holds the replica" in hosts.log.propose(command, "n1").message
+    await hosts["n1"].stop()
+    await fail_over(hosts, uuid, node)
+    await wait_moved(hosts, uuid, "")
+
+
+async def test_a_replica_in_a_lost_pool_is_not_used_and_is_replaced(
+    hosts: Hosts, tmp_path: Path
+) -> None:
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    await hosts["n1"].stop()
+    shutil.move(root_of(hosts.state.pools["fast"], node), tmp_path / "lost")
+    await hosts.until(lambda: bool(hosts.state.pools["fast"].reports[node].problem))
+    with pytest.raises(BlixardError, match="pool fast is not available"):
+        plan_failover(hosts.state, hosts.state.vms[uuid], node=node, host_is_off=True, force=True)
+
+    hosts.commit(limit_pool(hosts, "n1"))
+    assert not hosts.state.vms[uuid].has_copy
+    await hosts["n1"].start()
+    await hosts.until(lambda: hosts.state.vms[uuid].has_copy)
+    assert list(hosts[node].layout.replicas.glob("*/disk-*"))
