@@ -468,9 +468,12 @@ class VmWorker:
 
     async def _grow_volumes(self, record: VmRecord) -> None:
         """Grow volumes back to their recorded size, because a revert can undo a resize."""
+        later_volumes = record.snapshot_scope(
+            record.revert.snapshot if record.revert else ""
+        ).later_volumes
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
-            if volume is not None:
+            if volume is not None and volume.name not in later_volumes:
                 await self._ports.volumes.grow(volume, lambda: self._uuid)
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:

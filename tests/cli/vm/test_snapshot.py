@@ -135,3 +135,8 @@ async def test_every_command_has_an_example(run: Run) -> None:
     for action in ("create", "list", "delete", "revert"):
         result = await run(*SNAPSHOT, action, "--help")
         assert f"blixard vm snapshot {action} web1" in " ".join(result.out.split())
+
+
+async def test_disk_only_omits_the_memory(run: Run) -> None:
+    assert await run(*TAKE, "--disk-only") == (0, "snapshot clean of web1 is ready\n", "")
+    assert "disks only" in (await run(*SNAPSHOT, "list", "web1")).out

@@ -245,6 +245,7 @@ def test_a_disk_is_restored_once(task: Task, backup: Task, command: Callable[...
     assert (planned["restored"], planned["diff"]) == (taken, restore()["diff"])
     assert not restore()["changed"]
     assert restore(new_volume="other", disk="log", fails=True)["error"]["field"] == "disk"
+    assert restore(new_volume="other", pool="typo", fails=True)["error"]["field"] == "pool"
     output = command(f"vm backup restore-disk web1 {taken} --to second")
     assert f"from the root disk in backup {taken}" in output
     for name in ("rescue", "second"):

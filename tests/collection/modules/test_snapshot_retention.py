@@ -27,10 +27,13 @@ def test_old_snapshots_are_deleted_after_the_new_one_is_taken(task: Task) -> Non
     snapshot = partial(task, "vm_snapshot", name="a")
     for name in ("manual", "auto-c", "auto-b", "auto-a"):
         snapshot(snapshot=name)
-    nightly = partial(snapshot, snapshot="auto-d", keep={"last": 2, "prefix": "auto-"})
+    nightly = partial(
+        snapshot, snapshot="auto-d", disk_only=True, keep={"last": 2, "prefix": "auto-"}
+    )
     planned = nightly(check=True)
     assert len(names()) == 4
     done = nightly()
+    assert (done["snapshot"]["disk_only"], done["snapshot"]["memory"]) == (True, False)
     assert planned["pruned"] == done["pruned"] == ["auto-c", "auto-b"]
     assert planned["diff"] == done["diff"] and done["diff"]["after"] == "- auto-a\n- auto-d\n"
     assert names() == ["manual", "auto-a", "auto-d"]

@@ -10,6 +10,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, VmState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.waiting import until
 
 DATA = DiskSpec(volume="data", size_mib=4)
 MORE = DiskSpec(volume="more", size_mib=4)
@@ -42,8 +43,8 @@ async def web1(node: InProcessNode) -> InProcessNode:
     return node
 
 
-@pytest.mark.parametrize("disks", [(), (DATA, MORE), (MORE,), (DiskSpec("data", 4, True),)])
-async def test_volumes_cannot_be_attached_or_detached_while_snapshots_exist(
+@pytest.mark.parametrize("disks", [(), (MORE,), (DiskSpec("data", 4, True),)])
+async def test_volume_in_a_snapshot_cannot_be_detached(
     web1: InProcessNode, disks: tuple[DiskSpec, ...]
 ) -> None:
     await snapshot(web1)
@@ -52,6 +53,24 @@ async def test_volumes_cannot_be_attached_or_detached_while_snapshots_exist(
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "spec.disks")
     assert "the snapshots s1" in error.message
     assert web1.state.volumes.get("more") is None, "no volume was created"
+
+
+async def test_later_volume_is_attached_again_after_a_revert(web1: InProcessNode) -> None:
+    async def has_both_volumes() -> bool:
+        observed = await web1.backend.observe(web1.vm("web1").uuid)
+        return observed is not None and set(observed.volumes) == {"data", "more"}
+
+    await web1.apply(state=DesiredState.STARTED)
+    await snapshot(web1)
+    reply = await web1.apply(disks=(DATA, MORE), update_mask=("disks",))
+    assert reply.vm is not None
+    assert reply.vm.snapshots[0].later_volumes == ("more",)
+    # The revert may overtake the creation of the volume's file.
+    request = r.RevertVmSnapshotRequest(name="web1", snapshot="s1")
+    await web1.call("VmService/RevertVmSnapshot", request)
+    await web1.until(lambda: web1.vm("web1").settled)
+    assert web1.vm("web1").kept_snapshots[0].code is None
+    await until(has_both_volumes, "the guest has both volumes")
 
 
 async def test_volume_in_a_snapshot_still_grows(web1: InProcessNode) -> None:
