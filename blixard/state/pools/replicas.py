@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from blixard.model.errors import Code
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.commands import POOL_REPLICAS_LEVEL
@@ -13,7 +16,6 @@ from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, disks_of, problem_on
-from blixard.state.replication.replicas import without_replica
 from blixard.state.tables import vms as vm_table
 
 
@@ -70,5 +72,6 @@ def without_lost_replicas(
                     "the VM's replication off (--copies 0), and on again after this change",
                     field=field,
                 )
-            state = vm_table.put(state, without_replica(vm, node))
+            others = tuple(replica for replica in vm.kept_standbys if replica.node != node)
+            state = vm_table.put(state, replace(vm, standbys=others or UNSET))
     return state
