@@ -102,6 +102,7 @@ def test_definition_round_trips(domain: Domain):
         nics=tuple(resolve_nic(nic, BUILT_IN_ONLY) for nic in domain.nics),
         addresses={nic.mac: nic.address for nic in domain.nics if nic.address},
         disk_path=domain.overlay.path,
+        directory=domain.directory,
         boot_revision=domain.revision,
         vcpus=domain.vcpus,
         max_vcpus=domain.max_vcpus or domain.vcpus,
