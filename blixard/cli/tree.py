@@ -120,6 +120,7 @@ _VM = Group(
             *_commands("vm.commands", "wait"),
             *_commands("vm.power", "delete"),
         ),
+        "Deleted VMs": _commands("vm.deleted", "deleted undelete purge"),
         "Power": _commands("vm.power", "start stop restart reset pause resume"),
         "Guest access": (
             *_commands("vm.commands", "console"),
@@ -169,7 +170,7 @@ _VOLUME = _group(
 
     Attach a volume with 'blixard vm update NAME --volume VOLUME'.
     """,
-    *_commands("vm.volume", "create list show resize move delete"),
+    *_commands("vm.volume", "create list show resize move update delete"),
 )
 _NETWORK = _group(
     "network",
@@ -246,7 +247,10 @@ _CLUSTER = Group(
             *_commands("migration.balance", "balance"),
         ),
         "High availability": (_HA,),
-        "Disaster recovery": _commands("cluster.members", "backup locate"),
+        "Disaster recovery": (
+            *_commands("cluster.members", "backup locate"),
+            *_commands("vm.deleted", "retention"),
+        ),
     },
 )
 _OPERATION = _group(

@@ -18,6 +18,7 @@ from blixard.client.calls.access import AccessCalls
 from blixard.client.calls.base import log_warning
 from blixard.client.calls.bmcs import BmcCalls
 from blixard.client.calls.cluster import ClusterCalls
+from blixard.client.calls.deleted_vms import DeletedVmCalls
 from blixard.client.calls.guests import GuestCalls
 from blixard.client.calls.ha import HaCalls
 from blixard.client.calls.image_copies import ImageCopyCalls
@@ -50,6 +51,7 @@ class AsyncClient(
     VmCopyCalls,
     VmBackupCalls,
     OperationCalls,
+    DeletedVmCalls,
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,

@@ -45,6 +45,8 @@ class Reason(StrEnum):
     OPERATION_NOT_FOUND = "operation_not_found"
     SCHEDULE_NOT_FOUND = "schedule_not_found"
     OLD_DISK_NOT_FOUND = "old_disk_not_found"
+    DELETED_VM_NOT_FOUND = "deleted_vm_not_found"
+    DELETION_PROTECTED = "deletion_protected"  # a VM or volume has deletion protection
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first
     VM_MIGRATING = "vm_migrating"  # the VM's migration must end first
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest

@@ -218,6 +218,7 @@ class VmSpec(Value, frozen=True):
     smbios_uuid: str = ""
     smbios_serial: str = ""
     secure_boot_2023: bool = False
+    deletion_protection: bool = False
 
     @property
     def allowed_loss_seconds(self) -> int:

@@ -20,6 +20,7 @@ from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import (
+    DELETION_PROTECTION_LEVEL,
     DNS_SERVERS_LEVEL,
     GUEST_IDENTITY_LEVEL,
     POOLS_LEVEL,
@@ -981,6 +982,20 @@ FIELDS: tuple[Field, ...] = (
         group=Group.HARDWARE,
         version_added="0.14.0",
         label="Add 2023 certificates",
+    ),
+    Field(
+        name="deletion_protection",
+        type=FieldType.BOOLEAN,
+        help="Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.",
+        example="true",
+        change=Change.LIVE,
+        default=False,
+        since_level=DELETION_PROTECTION_LEVEL,
+        group=Group.IDENTITY,
+        version_added="0.14.0",
+        module_notes="To delete a protected VM, set V(false) in an earlier task.",
+        takes_effect="immediately; see [deletion protection](undelete.md#deletion-protection)",
+        label="Deletion protection",
     ),
 )
 

@@ -23,6 +23,13 @@ class VolumeState(StrEnum):
     DELETING = "deleting"
 
 
+class DeletionProtection(StrEnum):
+    """A requested change of a volume's deletion protection."""
+
+    ENABLED = "enabled"
+    DISABLED = "disabled"
+
+
 class Volume(Value, frozen=True):
     """The public view of a volume.
 
@@ -47,6 +54,7 @@ class Volume(Value, frozen=True):
     pool: str = ""
     current_pool: str = ""
     move_error: str = ""
+    deletion_protection: bool = False
 
 
 class VolumeReport(Value, frozen=True):
@@ -61,7 +69,7 @@ class VolumeRecord(Value, frozen=True):
     """A volume in the replicated state; `revision` counts its changes by callers.
 
     `pool` is the requested storage pool, and `file_location` is where the file is. Both are UNSET
-    for the data directory.
+    for the data directory. `deletion_protection` is True or UNSET.
     """
 
     name: str
@@ -75,6 +83,7 @@ class VolumeRecord(Value, frozen=True):
     tenant: str | UnsetType = UNSET
     pool: str | UnsetType = UNSET
     file_location: DiskLocation | UnsetType = UNSET
+    deletion_protection: bool | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

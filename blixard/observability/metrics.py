@@ -195,6 +195,16 @@ class ClusterMetrics(Collector):
             "those nodes.",
             registry=registry,
         )
+        self.deleted_vms = Gauge(
+            "blixard_cluster_deleted_vms",
+            "Deleted VMs whose files the cluster still has.",
+            registry=registry,
+        )
+        self.deleted_vm_bytes = Gauge(
+            "blixard_cluster_deleted_vm_bytes",
+            "Bytes that the files of deleted VMs use.",
+            registry=registry,
+        )
         self.split_brains = Gauge(
             "blixard_cluster_split_brains",
             "Failovers after which the guest kept running on its former node. Each counts until "

@@ -55,6 +55,7 @@ class ResourceKind(StrEnum):
     CLUSTER = "cluster"
     NODE = "node"  # the node `name`
     VM = "vm"  # the VM `name`, `vm_name` or `spec.name`
+    DELETED_VM = "deleted_vm"  # the deleted VM that `name`, `uuid` and `tenant` select
     BACKUPS = "backups"  # the VM that the backups were taken of, which may no longer exist
     VOLUME = "volume"  # the volume `name`
     IMAGE = "image"  # the image `name`:`version`, or the image with the content `sha256`
@@ -172,6 +173,11 @@ METHODS: tuple[Method, ...] = (
     _row(_VM, r.StartVmRequest, r.VmReply, "vm.write", _REPLICATED),
     _row(_VM, r.StopVmRequest, r.VmReply, "vm.write", _REPLICATED),
     _row(_VM, r.DeleteVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ListDeletedVmsRequest, r.ListDeletedVmsReply, resource=ResourceKind.DELETED_VM),
+    _row(_VM, r.UndeleteVmRequest, r.UndeleteVmReply, "vm.write", _REPLICATED,
+         resource=ResourceKind.DELETED_VM),
+    _row(_VM, r.PurgeDeletedVmRequest, r.PurgeDeletedVmReply, "vm.write", _REPLICATED,
+         resource=ResourceKind.DELETED_VM),
     _row(_VM, r.ListVmsRequest, r.ListVmsReply),
     _row(_VM, r.GetVmStatusRequest, r.VmReply),
     _row(_VM, r.WaitVmRequest, r.WaitVmReply, waits=True, where=Routing.VM_NODE),
@@ -308,6 +314,8 @@ METHODS: tuple[Method, ...] = (
     _row(_CLUSTER, r.GetPlacementRulesRequest, r.PlacementRulesReply),
     _row(_CLUSTER, r.SetPlacementRulesRequest, r.PlacementRulesReply, "placement.write",
          _REPLICATED),
+    _row(_CLUSTER, r.GetVmRetentionRequest, r.VmRetentionReply),
+    _row(_CLUSTER, r.SetVmRetentionRequest, r.VmRetentionReply, "retention.write", _REPLICATED),
     _row(_CLUSTER, r.GetHaStatusRequest, r.HaStatusReply),
     _row(_CLUSTER, r.PlanHaRequest, r.HaPlanReply),
     _row(_CLUSTER, r.SetHaArmedRequest, r.HaStatusReply, "member.write", _REPLICATED),

@@ -41,6 +41,7 @@ class Permission(StrEnum):
     NODE_WRITE = "node.write"  # cordon and drain nodes, and migrate their VMs back
     PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
     NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
+    RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
     POOL_WRITE = "pool.write"  # create, change and delete storage pools
 
 

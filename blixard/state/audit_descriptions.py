@@ -20,6 +20,7 @@ from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.deleted_vms import PurgeDeletedVm, RemoveDeletedVm, UndeleteVm
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
@@ -103,9 +104,12 @@ def deletion_fields(before: ClusterState, command: c.Command, body: object) -> t
 def resize_fields(
     before: ClusterState, command: c.Command, body: c.ChangeVolume
 ) -> tuple[str, ...]:
-    """Return the volume's new size, and its new pool."""
+    """Return the volume's new size, pool and deletion protection."""
     pool = () if body.pool is UNSET else (f"pool={body.pool or DEFAULT_POOL}",)
-    return (f"size_mib={body.size_mib}", *pool) if command.level >= c.TELLING_LEVEL else ()
+    fields = (f"size_mib={body.size_mib}", *pool)
+    if body.deletion_protection is not UNSET:
+        fields += (f"deletion_protection={str(body.deletion_protection).lower()}",)
+    return fields if command.level >= c.TELLING_LEVEL else ()
 
 
 def put_image_fields(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
@@ -443,7 +447,7 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
 
 
 def _record_owner(before: ClusterState, body: c.Body) -> str:
-    """Return the tenant of the network, pool or old disk that a command changes, or ''."""
+    """Return the tenant of a command's network, pool, old disk or deleted VM, or ''."""
     match body:
         case PutNetwork():
             return (before.networks.get(body.spec.name) or body).spec.tenant
@@ -456,6 +460,8 @@ def _record_owner(before: ClusterState, body: c.Body) -> str:
         case DeleteOldDisk() if body.id in before.old_disks:
             # The disk's VM may be deleted, and another tenant may have reused the VM's name.
             return before.old_disks[body.id].owner
+        case UndeleteVm() | PurgeDeletedVm() | RemoveDeletedVm() if body.uuid in before.deleted_vms:
+            return before.deleted_vms[body.uuid].vm.owner
     return ""
 
 

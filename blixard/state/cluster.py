@@ -26,6 +26,7 @@ from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
+from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
@@ -98,7 +99,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
     `security_groups` holds the security groups by name. `health` holds the reports of the nodes
-    that have a fault.
+    that have a fault. `deleted_vms` holds the retained VMs by UUID, and `vm_retention_seconds` is
+    the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
     """
 
     cluster_id: str = ""
@@ -152,6 +154,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     last_network_number: int = 0
     security_groups: HashTrieMap[str, SecurityGroupRecord] = HashTrieMap()
     health: HashTrieMap[str, NodeHealth] = HashTrieMap()
+    deleted_vms: HashTrieMap[str, DeletedVmRecord] = HashTrieMap()
+    vm_retention_seconds: int = 0
 
     @property
     def platform(self) -> Platform | None:
@@ -170,6 +174,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     def vms_on(self, node: str) -> list[VmRecord]:
         """Return the VMs of a node, without scanning the VMs of other nodes."""
         return [self.vms[uuid] for uuid in self.vms_by_node.get(node, ())]
+
+    def retained_vms(self) -> list[VmRecord]:
+        """Return the deleted VMs that can be undeleted, sorted by name and UUID."""
+        retained = (deleted.vm for deleted in self.deleted_vms.values() if not deleted.purging)
+        return sorted(retained, key=lambda vm: (vm.name, vm.uuid))
 
     def vm_by_mac(self, mac: str) -> VmRecord | None:
         """Return the VM that has an interface with this MAC address."""
@@ -215,6 +224,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     def secret_keys(self) -> frozenset[str]:
         """Return the IDs of the keys that the stored secrets are sealed with."""
         sealed = [vm.sealed_user_data for vm in self.vms.values()]
+        sealed += (deleted.vm.sealed_user_data for deleted in self.deleted_vms.values())
         sealed += (bmc.password for bmc in self.bmcs.values())
         return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 

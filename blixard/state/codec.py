@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.base import Value
@@ -25,6 +26,7 @@ from blixard.model.pool import PoolRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
@@ -97,6 +99,8 @@ class Snapshot(Value, frozen=True):
     last_network_number: int | UnsetType = UNSET
     security_groups: list[SecurityGroupRecord] | UnsetType = UNSET
     health: dict[str, NodeHealth] | UnsetType = UNSET
+    deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
+    vm_retention_seconds: int | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -110,6 +114,7 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "results": msgspec.msgpack.Decoder(ResultRecord),
     "volumes": msgspec.msgpack.Decoder(VolumeRecord),
     "runs": msgspec.msgpack.Decoder(RunRecord),
+    "deleted_vms": msgspec.msgpack.Decoder(DeletedVmRecord),
 }
 """Decoders for single records of the tables that can grow large."""
 
@@ -170,6 +175,12 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             security_groups=[state.security_groups[name] for name in sorted(state.security_groups)]
             or UNSET,
             health=dict(state.health.items()) or UNSET,
+            deleted_vms=[
+                replace(deleted, vm=stored(deleted.vm))
+                for _, deleted in sorted(state.deleted_vms.items())
+            ]
+            or UNSET,
+            vm_retention_seconds=state.vm_retention_seconds or UNSET,
         )
     )
 
@@ -266,6 +277,8 @@ def decode(data: bytes) -> ClusterState:
             {group.spec.name: group for group in snapshot.security_groups or ()}
         ),
         health=HashTrieMap(snapshot.health or {}),
+        deleted_vms=HashTrieMap({record.vm.uuid: record for record in snapshot.deleted_vms or ()}),
+        vm_retention_seconds=snapshot.vm_retention_seconds or 0,
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
-from blixard.model.replicated import bmc, ha
+from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
@@ -29,7 +29,14 @@ from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecur
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
-from blixard.state import audit_descriptions, disk_moves, failover, feature_levels, liveness
+from blixard.state import (
+    audit_descriptions,
+    disk_moves,
+    failover,
+    feature_levels,
+    liveness,
+    undelete,
+)
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
@@ -53,6 +60,7 @@ from blixard.state.vm import (
     handover,
     live_changes,
     permits,
+    retention,
     snapshots,
     verification,
     volumes,
@@ -96,6 +104,38 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.RemoveVm: CommandSpec(
         vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    deleted_vms.SetVmRetention: CommandSpec(
+        retention.set_retention,
+        "cluster/retention",
+        retention.audit_fields,
+        level=c.VM_RETENTION_LEVEL,
+    ),
+    deleted_vms.RetainVm: CommandSpec(
+        retention.retain,
+        audit_descriptions.vm_resource,
+        retention.audit_fields,
+        check_proposer=permits.check_proposer,
+        level=c.VM_RETENTION_LEVEL,
+    ),
+    deleted_vms.UndeleteVm: CommandSpec(
+        undelete.undelete,
+        retention.audit_resource,
+        retention.audit_fields,
+        level=c.VM_RETENTION_LEVEL,
+    ),
+    deleted_vms.PurgeDeletedVm: CommandSpec(
+        retention.purge,
+        retention.audit_resource,
+        retention.audit_fields,
+        level=c.VM_RETENTION_LEVEL,
+    ),
+    deleted_vms.RemoveDeletedVm: CommandSpec(
+        retention.remove,
+        retention.audit_resource,
+        retention.audit_fields,
+        check_proposer=retention.check_proposer,
+        level=c.VM_RETENTION_LEVEL,
     ),
     c.ReportVm: CommandSpec(vms.report, "", check_proposer=permits.check_proposer),
     c.PutImage: CommandSpec(

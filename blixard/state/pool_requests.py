@@ -38,7 +38,7 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
         if old != disk:
             _check_tenant(before, after, disk, field)
     if vm is not None and vm.spec.protect.copies:
-        _check_not_shared(after, vm, field)
+        check_not_shared(after, vm, field)
 
 
 def _check_destination(state: ClusterState, disk: StoredDisk, field: str) -> None:
@@ -76,7 +76,7 @@ def _check_tenant(before: ClusterState, after: ClusterState, disk: StoredDisk, f
         quotas.check_pool(before, after, name, disk.tenant, field)
 
 
-def _check_not_shared(state: ClusterState, vm: VmRecord, field: str) -> None:
+def check_not_shared(state: ClusterState, vm: VmRecord, field: str) -> None:
     """Refuse a VM that has both replicas and a disk on a shared pool.
 
     A failover would have two sources for the disks: the replica and the pool.

@@ -16,6 +16,7 @@ from rpds import HashTrieMap
 
 from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
+from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.security_group import SecurityGroupRecord
@@ -27,8 +28,9 @@ from blixard.state.cluster import ClusterState
 class ScopedState(ClusterState, frozen=True, kw_only=True):
     """The state as seen by some tenants.
 
-    `images`, `volumes`, `operations`, `old_disks`, `schedules`, `networks` and `security_groups`
-    hold only visible records. `vms` and its indexes are complete, and the methods filter them.
+    `images`, `volumes`, `operations`, `old_disks`, `deleted_vms`, `schedules`, `networks` and
+    `security_groups` hold only visible records. `vms` and its indexes are complete, and the methods
+    filter them.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -73,6 +75,7 @@ class Scope:
         self._operations: tuple[Any, Any] = (None, None)
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
         self._networks: tuple[Any, HashTrieMap[str, NetworkRecord]] = (None, HashTrieMap())
+        self._deleted_vms: tuple[Any, HashTrieMap[str, DeletedVmRecord]] = (None, HashTrieMap())
         self._groups: tuple[Any, HashTrieMap[str, SecurityGroupRecord]] = (None, HashTrieMap())
 
     def view(self, state: ClusterState) -> ScopedState:
@@ -91,6 +94,7 @@ class Scope:
                 key: disk for key, disk in state.old_disks.items() if disk.owner in self._tenants
             }
             fields["old_disks"] = HashTrieMap(own)
+        fields["deleted_vms"] = self._visible_deleted_vms(state.deleted_vms)
         fields["schedules"] = self._visible_schedules(state.schedules)
         fields["networks"] = self._visible_networks(state.networks)
         fields["security_groups"] = self._visible_groups(state.security_groups)
@@ -108,6 +112,16 @@ class Scope:
         return HashTrieMap(
             {key: volume for key, volume in volumes.items() if volume.owner in self._tenants}
         )
+
+    def _visible_deleted_vms(
+        self, table: HashTrieMap[str, DeletedVmRecord]
+    ) -> HashTrieMap[str, DeletedVmRecord]:
+        if self._deleted_vms[0] is not table:
+            own = {
+                uuid: record for uuid, record in table.items() if record.vm.owner in self._tenants
+            }
+            self._deleted_vms = (table, HashTrieMap(own))
+        return self._deleted_vms[1]
 
     def _visible_schedules(
         self, schedules: HashTrieMap[str, ScheduleRecord]

@@ -30,6 +30,7 @@ ROLES_BY_PERMISSION = {
     "image.rules": "admin",
     "platform.write": "admin",
     "pool.write": "admin",
+    "retention.write": "admin",
     "placement.write": "admin",
     "network.write": "admin",
     "node.write": "admin operator",

@@ -42,6 +42,7 @@ from tests.support.migration.operations import begin_two_migrations, record_drai
 from tests.support.network.web_server import file, web_server
 from tests.support.vm.archives import MANIFEST, valid_archive
 from tests.support.vm.backups import KNOWN_ID, create_known_backup
+from tests.support.vm.deleted import create_deleted_vms
 
 SHA = hashlib.sha256(CONTENT).hexdigest()
 BODY = b"other content" * 100
@@ -286,6 +287,15 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.ResolveOperationRequest(id="0000000c", host_is_off=True),
         r.ResolveOperationRequest(id="0000000a", host_is_off=True),
     ),
+    "VmService/UndeleteVm": (r.UndeleteVmRequest(name="deleted1"), r.UndeleteVmRequest(name="x")),
+    "VmService/PurgeDeletedVm": (
+        r.PurgeDeletedVmRequest(name="deleted2"),
+        r.PurgeDeletedVmRequest(name="x"),
+    ),
+    "ClusterService/SetVmRetention": (
+        r.SetVmRetentionRequest(seconds=60),
+        r.SetVmRetentionRequest(),
+    ),
     "VmService/RecoverVm": (
         r.RecoverVmRequest(name="lost", host_is_off=True),
         r.RecoverVmRequest(name="lost", node="n4", host_is_off=True),
@@ -307,6 +317,7 @@ async def node(node: InProcessNode) -> AsyncIterator[InProcessNode]:
 
 async def prepare(node: InProcessNode) -> None:
     """Create the resources that REQUESTS refer to."""
+    await create_deleted_vms(node, "deleted1", "deleted2")
     await node.join(2)
     await node.join(3, MemberRole.VOTER)
     (node.import_dir / "a.raw").write_bytes(b"shared" * 300)

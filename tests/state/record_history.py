@@ -56,7 +56,7 @@ from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
-from blixard.model.volume import VolumeReport
+from blixard.model.volume import DeletionProtection, VolumeReport
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
@@ -114,6 +114,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await live_changes(node)
     await ended_tokens(node)
     await tenant_transfers(node)
+    await deletion_protection(node)
     await image_names(node)
     await platforms(node)
     await addresses(node)
@@ -317,6 +318,24 @@ async def tenant_transfers(node: InProcessNode) -> None:
     for name in ("one", "two"):
         await node.apply(name, state=DesiredState.ABSENT, force=True)
         await node.wait(name, WaitCondition.ABSENT)
+
+
+async def deletion_protection(node: InProcessNode) -> None:
+    """Try to delete a VM and a volume, first with deletion protection and then without."""
+    for protection in DeletionProtection:
+        is_on = protection is DeletionProtection.ENABLED
+        await node.apply(
+            "guarded",
+            image="tiny",
+            deletion_protection=is_on,
+            update_mask=("image", "deletion_protection"),
+        )
+        volume = r.ApplyVolumeRequest(name="guarded", size_mib=1, deletion_protection=protection)
+        await node.call("VolumeService/ApplyVolume", volume)
+        with contextlib.suppress(BlixardError):
+            await node.apply("guarded", state=DesiredState.ABSENT)
+        with contextlib.suppress(BlixardError):
+            await node.call("VolumeService/DeleteVolume", r.DeleteVolumeRequest(name="guarded"))
 
 
 async def image_names(node: InProcessNode) -> None:

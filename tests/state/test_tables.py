@@ -56,6 +56,8 @@ TABLES = {
     "volumes": Table("volumes", attrgetter("owner"), SCOPE),
     "operations": Table("operations", lambda record: "" if record.plan else record.owner, SCOPE),
     "old_disks": Table("old_disks", attrgetter("owner"), SCOPE),
+    "deleted_vms": Table("deleted_vms", attrgetter("vm.owner"), SCOPE),
+    "vm_retention_seconds": Table("deleted_vms"),
     "schedules": Table("schedules", attrgetter("tenant"), SCOPE),
     "networks": Table("networks", attrgetter("spec.tenant"), SCOPE),
     "security_groups": Table("security_groups", attrgetter("tenant"), SCOPE),

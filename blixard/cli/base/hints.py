@@ -57,6 +57,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
             f"blixard node plan {session.member} lists all such VMs; --unmovable shut_down or "
             "--unmovable leave drains the node without migrating them"
         )
+    if error.field == "without_nics":
+        return "--without-nics omits the network interfaces"
     if error.field == "data_lost":
         return _DATA_LOST
     if error.field == "node":
@@ -108,6 +110,7 @@ _BY_REASON: dict[str, str] = {
         "run twice (split brain)"
     ),
     Reason.OLD_DISK_NOT_FOUND: "blixard vm old-disk list",
+    Reason.DELETED_VM_NOT_FOUND: "blixard vm deleted",
     Reason.SCHEDULE_NOT_FOUND: "blixard vm backup schedule list",
     Reason.OPERATION_NOT_FOUND: "blixard operation list",
     Reason.OPERATION_IN_PROGRESS: "blixard operation list --running",

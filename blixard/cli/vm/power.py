@@ -185,7 +185,7 @@ async def reset(
     await _run_for_each(session, names, "resetting", reset_vm)
 
 
-@command("vm delete", prompt="Permanently delete VM {names}, including the root disk")
+@command("vm delete", prompt="Delete VM {names}, including the root disk")
 async def delete(
     session: Session,
     names: Names,
@@ -200,7 +200,8 @@ async def delete(
 ) -> None:
     """Delete VMs with their root disks and snapshots.
 
-    Their replicas are deleted too. Volumes and backups are kept.
+    Their replicas are deleted too. Volumes and backups are kept. The deletion is permanent unless
+    'blixard cluster retention' is turned on.
 
     Examples:
         blixard vm delete web1 web2 --yes

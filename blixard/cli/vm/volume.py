@@ -40,6 +40,13 @@ Pool = Annotated[
         autocompletion=pool_names,
     ),
 ]
+Protection = Annotated[
+    bool,
+    typer.Option(
+        "--deletion-protection/--no-deletion-protection",
+        help="Refuse to delete the volume, or to replace it from a backup.",
+    ),
+]
 Timeout = Annotated[
     int | None,
     typer.Option(
@@ -57,6 +64,7 @@ async def create(
     wait_timeout: Timeout = None,
     tenant: Tenant = "",
     pool: Pool = "",
+    deletion_protection: Protection = False,
 ) -> None:
     """Create an empty volume.
 
@@ -64,7 +72,9 @@ async def create(
         blixard volume create data --size 10GiB
     """
     with spinner(f"creating {name}", quiet=session.settings.quiet):
-        volume = await session.client.create_volume(name, size, tenant=tenant, pool=pool)
+        volume = await session.client.create_volume(
+            name, size, tenant=tenant, pool=pool, deletion_protection=deletion_protection
+        )
         volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
 
@@ -144,6 +154,19 @@ async def move(
     session.show_result(volume, f"{name} {status} {pool}")
 
 
+@command("volume update")
+async def update(session: Session, name: Name, deletion_protection: Protection) -> None:
+    """Turn deletion protection on or off.
+
+    Examples:
+        blixard volume update data --deletion-protection
+    """
+    await session.client.volume(name)  # See `move`.
+    reply = await session.client.apply_volume(name, deletion_protection=deletion_protection)
+    status = "has" if deletion_protection else "has no"
+    session.show_result(reply.volume or {}, f"{name} {status} deletion protection")
+
+
 @command("volume delete", prompt="Permanently delete volume {name} and its data")
 async def delete(
     session: Session, name: Name, wait: Wait = True, wait_timeout: Timeout = None
@@ -209,6 +232,7 @@ def _details(volume: Volume) -> str:
             ("size", format_mib(volume.size_mib)),
             ("size so far", "" if grown else format_mib(volume.seen_mib)),
             ("attached to", volume.attached_to),
+            ("deletion protection", "yes" if volume.deletion_protection else ""),
             ("uuid", volume.uuid),
             ("created", format_time(volume.created_at_ms)),
         )

@@ -4,20 +4,34 @@ from __future__ import annotations
 
 from blixard.client.calls.base import WAIT_GRACE, Calls, present
 from blixard.model import requests as r
-from blixard.model.volume import Volume
+from blixard.model.volume import DeletionProtection, Volume
+
+_PROTECTION = {True: DeletionProtection.ENABLED, False: DeletionProtection.DISABLED, None: None}
 
 
 class VolumeCalls(Calls):
     """AsyncClient's methods for volumes."""
 
     async def create_volume(
-        self, name: str, size_mib: int, *, tenant: str = "", pool: str = ""
+        self,
+        name: str,
+        size_mib: int,
+        *,
+        tenant: str = "",
+        pool: str = "",
+        deletion_protection: bool = False,
     ) -> Volume:
         """Create an empty volume.
 
         To wait until it is ready, call the method `volume` with `wait_seconds`.
         """
-        request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant, pool=pool)
+        request = r.CreateVolumeRequest(
+            name=name,
+            size_mib=size_mib,
+            tenant=tenant,
+            pool=pool,
+            deletion_protection=_PROTECTION[deletion_protection or None],
+        )
         return _volume_of(await self._unary(request, r.VolumeReply))
 
     async def resize_volume(self, name: str, size_mib: int) -> Volume:
@@ -41,14 +55,22 @@ class VolumeCalls(Calls):
         dry_run: bool = False,
         tenant: str = "",
         pool: str = "",
+        deletion_protection: bool | None = None,
     ) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. `dry_run` only reports what would change.
 
         :param pool: the storage pool, or ``default`` for the node's data directory. Naming a
             different pool moves the volume, and '' leaves the volume where it is.
+        :param deletion_protection: None leaves the protection unchanged.
         """
         request = r.ApplyVolumeRequest(
-            name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant, pool=pool
+            name=name,
+            size_mib=size_mib,
+            absent=absent,
+            dry_run=dry_run,
+            tenant=tenant,
+            pool=pool,
+            deletion_protection=_PROTECTION[deletion_protection],
         )
         return await self._unary(request, r.ApplyVolumeReply)
 

@@ -52,6 +52,8 @@ def update_state_gauges(
     old_disks = disks_using_space(state)
     metrics.cluster.old_disks.set(len(old_disks))
     metrics.cluster.old_disk_bytes.set(sum(disk.size_bytes for disk in old_disks))
+    metrics.cluster.deleted_vms.set(len(state.deleted_vms))
+    metrics.cluster.deleted_vm_bytes.set(sum(vm.size_bytes for vm in state.deleted_vms.values()))
     metrics.cluster.split_brains.set(len(split_brains.unresolved(state)))
     damaged = {image.sha256 for image in state.images.values() if local_node in image.damaged_on}
     metrics.images_damaged.set(len(damaged))

@@ -40,6 +40,7 @@ from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
+from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
 from blixard.replication.promotion import PromotionPolicy
@@ -178,6 +179,9 @@ class VmLoops:
             wake_vm=partial(self._vms.wake, urgent=True),
             on_failure=on_failure,
         )
+        self._retention = RetentionLoop(
+            ports, lambda: min(node.clocks.acceptable_times_ms()), on_failure=on_failure
+        )
         self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
         self._no_quorum_starter = NoQuorumStarter(
             ports, data_dir / "alone.json", on_failure=on_failure
@@ -222,6 +226,7 @@ class VmLoops:
         self._migrations.start()
         self._crash_restarts.start()
         self._full_disks.start()
+        self._retention.start()
         self._replication_source.start()
 
     async def close(self) -> None:
@@ -241,6 +246,7 @@ class VmLoops:
                 self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,
+                self._retention,
             )
             for loop in (
                 self._streams,

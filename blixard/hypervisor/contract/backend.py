@@ -320,6 +320,14 @@ class Backend(
         Raises FAILED_PRECONDITION if `directory` is not the directory in the domain's definition.
         """
 
+    async def undefine_keeping_files(self, uuid: str, directory: str) -> None:
+        """Remove the definition of a domain that is off, so that define() can bring it back.
+
+        The disks, the UEFI variables, the TPM state and the snapshots stay, and saved memory is
+        discarded. After define(), restore_snapshots() makes the snapshots usable. undefine()
+        removes what has stayed. Does nothing if the domain does not exist.
+        """
+
     async def observe(self, uuid: str) -> Observation | None:
         """Return the domain's current state; None if this backend manages no such domain."""
 

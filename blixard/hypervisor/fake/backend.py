@@ -158,20 +158,28 @@ class FakeBackend(
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
         await self._undefine(orphan.uuid, record.domain.directory)
 
+    async def undefine_keeping_files(self, uuid: str, directory: str) -> None:
+        check_directory(directory)
+        self._begin_call("undefine_keeping_files", check_uuid(uuid))
+        await self._serial.run(uuid, self._remove_definition(uuid, directory))
+
     async def _undefine(self, uuid: str, directory: str) -> None:
+        await self._remove_definition(uuid, directory)
+        await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
+        await remove_storage(directory)
+
+    async def _remove_definition(self, uuid: str, directory: str) -> None:
         self._incoming.pop(uuid, None)
         record = self._records.get(uuid)
         if record is not None:
             if record.domain.directory != directory:
                 raise _wrong_directory_error(record.domain, directory)
             await self.reader_lock.end(uuid, "the domain is being removed")
-            await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
             await asyncio.to_thread(self._store.remove, uuid)
             del self._records[uuid]
             self._end_console(uuid)
             self._agents.forget(uuid)
             self._events.put(Event(uuid=uuid))
-        await remove_storage(directory)
 
 
 def _wrong_directory_error(domain: Domain, directory: str) -> BlixardError:

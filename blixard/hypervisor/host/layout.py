@@ -4,7 +4,7 @@
 
     <data>/
       vms/                     0711: QEMU runs under another uid and must traverse it
-        <uuid>/                a VM's directory, removed with the VM
+        <uuid>/                a VM's directory, removed with the VM or when its retention ends
           root.qcow2           the root disk: an overlay on the image
           streaming.qcow2      the root disk while the node is still fetching its base image
           streaming.note       that file is in a storage pool, beside the root disk
@@ -17,6 +17,7 @@
           rollback.note        the disks may still have internal snapshots to undo such a migration
           snapshot-<name>.state  the UEFI variables and the TPM state of a snapshot
           snapshots.note       the snapshots' metadata, moved out of libvirt for a live migration
+                               or while the VM is deleted
           move.note            the guest is paused to switch a disk to another storage pool
           base.note            the name of the base image, if the root disk is in a storage pool
           verify.note          the disks that have yet to be verified after a failover, with their

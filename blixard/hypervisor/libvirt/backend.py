@@ -169,6 +169,7 @@ class LibvirtBackend:
         self.update = domain.update
         self.rename = domain.rename
         self.undefine = domain.undefine
+        self.undefine_keeping_files = domain.undefine_keeping_files
         self.start = power.start
         self.shutdown = power.shutdown
         self.destroy = power.destroy

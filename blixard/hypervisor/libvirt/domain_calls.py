@@ -16,13 +16,14 @@ from blixard.hypervisor.host import image_socket
 from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
-from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import lookup, names, tpm_state
 from blixard.hypervisor.libvirt.domain.hotplug import update
+from blixard.hypervisor.libvirt.migration import snapshots
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
@@ -56,6 +57,8 @@ class DomainCalls:
             partial(lookup.check_identity, domain=domain, owner=self.client.owner),
         )
         domain = replace(domain, name=name)
+        files = VmFiles(Path(domain.directory))
+        source_xml = source_xml or await asyncio.to_thread(snapshots.noted_definition, files)
         await self.exports.before_volume_change(domain, running=False)
         async with prepare_storage(domain, ensure_overlay):
             await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
@@ -101,7 +104,15 @@ class DomainCalls:
         check_directory(directory)
         await self.client.serial.run(uuid, self._undefine(uuid, directory))
 
-    async def _undefine(self, uuid: str, directory: str) -> None:
+    async def undefine_keeping_files(self, uuid: str, directory: str) -> None:
+        check_uuid(uuid)
+        check_directory(directory)
+        await self.client.serial.run(uuid, self._undefine(uuid, directory, keep_files=True))
+
+    async def _undefine(self, uuid: str, directory: str, *, keep_files: bool = False) -> None:
+        if keep_files:
+            save = partial(snapshots.save_metadata, uuid=uuid, owner=self.client.owner)
+            await self.client.guest_pool.call(f"save the metadata of domain {uuid}", save)
         await self.listeners.close(uuid)
         await self.exports.release_files(uuid, "the domain is being removed")
         await self.client.stop_pool.call(
@@ -113,12 +124,14 @@ class DomainCalls:
                 owner=self.client.owner,
                 network=self.networks.nat_name,
                 macs=self.monitor.macs(uuid),
+                keep_files=keep_files,
             ),
         )
         await self.jobs.reader_lock.end(uuid, "the domain is being removed")
-        await remove_storage(directory)
         await asyncio.to_thread(image_socket.remove, uuid)
-        await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_state_directory)
+        if not keep_files:
+            await remove_storage(directory)
+            await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_state_directory)
         self.monitor.remove(uuid)
 
 

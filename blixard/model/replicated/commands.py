@@ -32,7 +32,16 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
+from blixard.model.replicated import (
+    bmc,
+    boot_traces,
+    crashes,
+    deleted_vms,
+    ha,
+    networks,
+    pools,
+    sessions,
+)
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
@@ -192,6 +201,10 @@ VOLUME_BUS_LEVEL = 19
 """Feature level from which a volume can be on another bus than the root disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
+VM_RETENTION_LEVEL = 19
+"""Feature level from which deleted VMs can be retained and undeleted."""
+DELETION_PROTECTION_LEVEL = 19
+"""Feature level that adds deletion protection for VMs and volumes."""
 NODE_HEALTH_LEVEL = 19
 """Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
 SNAPSHOT_DISKS_LEVEL = 19
@@ -407,12 +420,16 @@ class CreateVolume(Value, frozen=True, tag="create_volume"):
 
 
 class ChangeVolume(Value, frozen=True, tag="change_volume"):
-    """Resizes a volume that is at `expect_revision`, and requests its move to `pool`, if set."""
+    """Resizes a volume that is at `expect_revision`, and requests its move to `pool`, if set.
+
+    `deletion_protection` is UNSET for no change.
+    """
 
     name: str
     expect_revision: int
     size_mib: int
     pool: str | UnsetType = UNSET
+    deletion_protection: bool | UnsetType = UNSET
 
 
 class DeleteVolume(Value, frozen=True, tag="delete_volume"):
@@ -771,6 +788,11 @@ Body = (
     | ChangeVm
     | DeleteVm
     | RemoveVm
+    | deleted_vms.SetVmRetention
+    | deleted_vms.RetainVm
+    | deleted_vms.UndeleteVm
+    | deleted_vms.PurgeDeletedVm
+    | deleted_vms.RemoveDeletedVm
     | ReportVm
     | PutImage
     | DropImage

@@ -14,6 +14,7 @@ from blixard.model.vm_fields import FIELDS
 _EMPTY_REQUEST_SUFFIXES = (
     b',"expect_revision":0}',
     b',"wait_for_move":false}',
+    b',"deletion_protection":null}',
     b',"pool":""}',
     b',"disk_only":false}',
     b',"newest_first":false,"limit":0}',

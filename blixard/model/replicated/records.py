@@ -162,6 +162,9 @@ class VmRecord(Value, frozen=True):
 
     `generation_uuid` is the VM generation ID; UNSET if `spec.generation_id` has never been on.
 
+    `retention_seconds` is how long the files of a VM that is being deleted will be retained; UNSET
+    if they are removed at once. `was_undeleted` is True or UNSET.
+
     `handover` and `failover_attempt` apply to one epoch only: read them through `current_handover`
     and `current_attempt`. Both are always UNSET before NODE_HEALTH_LEVEL.
 
@@ -211,6 +214,8 @@ class VmRecord(Value, frozen=True):
     failover_ages_ms: tuple[int, ...] | UnsetType = UNSET
     crash: CrashRecord | UnsetType = UNSET
     root_location: DiskLocation | UnsetType = UNSET
+    retention_seconds: int | UnsetType = UNSET
+    was_undeleted: bool | UnsetType = UNSET
     handover: HandoverRecord | UnsetType = UNSET
     failover_attempt: FailoverAttempt | UnsetType = UNSET
     live_change: LiveChange | UnsetType = UNSET

@@ -14,6 +14,7 @@ contains everything that the caller is allowed to see.
 from blixard.model.requests.audit import *
 from blixard.model.requests.bmc import *
 from blixard.model.requests.cluster import *
+from blixard.model.requests.deleted_vm import *
 from blixard.model.requests.guest import *
 from blixard.model.requests.ha import *
 from blixard.model.requests.image import *

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.volume import Volume
+from blixard.model.volume import DeletionProtection, Volume
 
 
 class CreateVolumeRequest(Value, frozen=True):
@@ -11,6 +11,7 @@ class CreateVolumeRequest(Value, frozen=True):
     size_mib: int = 0
     tenant: str = ""
     pool: str = ""
+    deletion_protection: DeletionProtection | None = None
 
 
 class ResizeVolumeRequest(Value, frozen=True):
@@ -33,6 +34,7 @@ class ApplyVolumeRequest(Value, frozen=True):
     dry_run: bool = False
     tenant: str = ""
     pool: str = ""
+    deletion_protection: DeletionProtection | None = None
 
 
 class ApplyVolumeReply(Value, frozen=True):

@@ -111,6 +111,8 @@ def wanted_images(
 
 def describe_vm(state: ClusterState, vm: VmRecord) -> str:
     """Return the VM's name for a message, or a placeholder if the caller may not see the VM."""
+    if vm.uuid in state.deleted_vms:
+        return f"the deleted VM {vm.name}"
     return "another tenant's VM" if state.vm(vm.name) is None else f"VM {vm.name}"
 
 

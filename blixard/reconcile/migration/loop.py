@@ -41,6 +41,7 @@ from blixard.reconcile.migration.target import (
 from blixard.reconcile.migration.verification_wait import wait_for_verification
 from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.vm.pool_files import discard_root_disk
+from blixard.state.vm import retention
 
 _log = structlog.get_logger(__name__)
 
@@ -350,6 +351,7 @@ class _Participant:
         permits.remove_migration_ticket(operation.vm, operation.id)
         await self.target.close()
         remove_stale_sockets(operation)
+        vm = vm or retention.vm_of(vms.state(), operation.vm)  # A deleted VM keeps its files.
         failing_over = vm is not None and vm.node == vms.node and vm.recovering
         if vm is None or vm.node != vms.node or failing_over:
             permits.revoke(operation.vm)

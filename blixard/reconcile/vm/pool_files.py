@@ -63,7 +63,8 @@ async def remove_disk(ports: ReconcilePorts, disk: StoredDisk) -> None:
     """
     location = disk.location
     if not location.pool or location.pool in ports.state().pools:
-        await ports.pools.require_own([disk])
+        # No node can use the disk of a VM that is being purged, so its owner does not matter.
+        await (ports.pools.require if disk.of_deleted_vm else ports.pools.require_own)([disk])
         await remove_copy(ports, disk, location.pool)
     for pool in (location.target, location.obsolete):
         if pool is not None and not await ports.pools.blocker([pool]):

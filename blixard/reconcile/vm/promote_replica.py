@@ -117,9 +117,10 @@ async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int
 
 
 async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> None:
-    """Check that a replicated VM still has its root disk.
+    """Check that a replicated or undeleted VM still has its root disk.
 
-    The VM must not get a new, empty disk, because replication would overwrite the good replica.
+    The VM must not get a new, empty disk, because replication would overwrite the good replica,
+    and an undeletion would seem to have succeeded.
 
     :raises BlixardError: FAILED_PRECONDITION if the disk is gone.
     """
@@ -130,3 +131,6 @@ async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> Non
             f"the VM's disk {disk} is missing: run blixard vm recover {record.name} to start the "
             "VM from its replica",
         )
+    if record.was_undeleted and not await in_thread(disk.exists):
+        message = f"the VM's disk {disk} is missing: put the file back, or restore a backup"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)

@@ -21,7 +21,6 @@ from blixard.model.replicated.commands import (
     PLATFORM_LEVEL,
     SAVED_LEVEL,
     ReleaseVolumes,
-    RemoveVm,
     ReportVm,
 )
 from blixard.model.replicated.records import VmRecord, VmReport
@@ -31,6 +30,7 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import live_changes
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
+from blixard.reconcile.vm.deletion import finish_deletion
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.disk_locks import as_lock_wait, require_released
@@ -61,7 +61,7 @@ from blixard.reconcile.vm.plan import (
     restart_stopped_report,
     without_domain,
 )
-from blixard.reconcile.vm.pool_files import remove_vm, with_disk_size
+from blixard.reconcile.vm.pool_files import with_disk_size
 from blixard.reconcile.vm.promote_replica import (
     check_root_disk_exists,
     has_old_files,
@@ -391,8 +391,7 @@ class VmWorker:
             self._stopping = after_button_press(record, self._stopping, time.monotonic())
             await backend.shutdown(self._uuid)
         elif step is Step.REMOVE:
-            await remove_vm(self._ports, record, observed)
-            await self._ports.propose(RemoveVm(uuid=self._uuid))
+            await finish_deletion(self._ports, record, observed)
         elif step is Step.DEFINE:
             await self._define(record, observed)
         elif step is Step.START:

@@ -212,6 +212,7 @@ def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
     spec = identity.with_smbios_of(source.spec, VmSpec())
+    spec = replace(spec, deletion_protection=False)
     for name in desired.given:
         value = getattr(desired.spec, name)
         default = BY_NAME[name].default

@@ -15,7 +15,7 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
-from blixard.model.volume import VolumeRecord
+from blixard.model.volume import DeletionProtection, VolumeRecord
 from blixard.scheduler.vm.ha_checks import check_volume_move
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
@@ -128,6 +128,7 @@ def plan_volume(
     absent: bool = False,
     node: str,
     pool: str = "",
+    protection: DeletionProtection | None = None,
 ) -> VolumePlan:
     """Plan the change that brings a volume to its desired state.
 
@@ -139,11 +140,13 @@ def plan_volume(
     volume = state.volumes.get(name)
     if absent:
         return _plan_volume_deletion(volume)
+    protects = protection is DeletionProtection.ENABLED
     if volume is None:
         if not size_mib:
             raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
         pool = stored_pool_name(pool)
         created = _new_volume(state, name, size_mib, _node_with_pool(state, pool, node), pool)
+        created = replace(created, deletion_protection=protects or UNSET)
         return VolumePlan(c.CreateVolume(volume=created), None, created, ("create",))
     _check_not_deleting(volume, "name")
     after = replace(volume, size_mib=size_mib or volume.size_mib)
@@ -155,6 +158,10 @@ def plan_volume(
         check_volume_move(state, name, pool)
         after, body = replace(after, pool=pool or UNSET), replace(body, pool=pool)
         actions.append(f"move to {describe_pool(pool)}")
+    if protection is not None and protects != bool(volume.deletion_protection):
+        after = replace(after, deletion_protection=protects or UNSET)
+        body = replace(body, deletion_protection=protects)
+        actions.append("protect" if protects else "unprotect")
     return VolumePlan(body if actions else None, volume, after, tuple(actions))
 
 

@@ -44,16 +44,24 @@ async def list_vm_events(ctx: CallContext, request: r.ListVmEventsRequest) -> r.
 def _changes_of(audit: AuditTrail, vm: VmRecord) -> Iterator[AuditEvent]:
     """Yield a VM's changes back to its creation, following its renames. Blocking.
 
-    Audit records contain a VM's name but not its UUID. The search stops at the creation, because
-    older records with the same name belong to another VM.
+    Most audit records have a VM's name but not its UUID. The search stops at the creation, because
+    older records with the same name belong to another VM. So do the records from the time in which
+    the VM was deleted.
     """
-    name = vm.name
+    name, is_deleted = vm.name, False
     name_bytes = f'{name}"'.encode()
 
     def mentions_name(line: bytes) -> bool:
         return name_bytes in line
 
     for event in audit.changes_backwards(mentions_name):
+        if f"uuid={vm.uuid}" in event.fields:
+            yield event
+            name, is_deleted = event.resource.removeprefix("vm/"), "undeleted" in event.fields
+            name_bytes = f'{name}"'.encode()
+            continue
+        if is_deleted or any(field.startswith("uuid=") for field in event.fields):
+            continue
         is_renamed_to_name = new_vm_name(event) == name
         if not is_renamed_to_name and event.resource != f"vm/{name}":
             continue

@@ -20,6 +20,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import Placing
 from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.deleted_vms import PurgeDeletedVm, UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
@@ -35,6 +36,8 @@ from blixard.services.base.resources import backup_resource, current_vm, resourc
 from blixard.state.backup import restores
 from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
+from blixard.state.undelete import undeleted_record
+from blixard.state.vm import retention
 from blixard.state.vm.tenant_transfer import transferred_images
 
 GET_IMAGE = "VmImageService/GetVmImage"
@@ -337,6 +340,23 @@ def _delete_vm_actions(state: ClusterState, body: c.DeleteVm, called: str) -> It
     yield Action("VmService/DeleteVm", resource_of(state.vms[body.uuid]))
 
 
+def _undelete_vm_actions(state: ClusterState, body: UndeleteVm, called: str) -> Iterator[Action]:
+    deleted, vm = state.deleted_vms[body.uuid].vm, undeleted_record(state, body)
+    yield Action(called, resource_of(deleted))
+    yield from _new_vm_actions(state, vm, called)
+    if vm.name != deleted.name:  # A new name can take the VM out of a policy's reach.
+        yield from (
+            Action("VmService/RenameVm", resource_of(record), implied=True)
+            for record in (deleted, vm)
+        )
+
+
+def _purge_vm_actions(state: ClusterState, body: PurgeDeletedVm, called: str) -> Iterator[Action]:
+    if (vm := retention.vm_of(state, body.uuid)) is not None:
+        yield Action(called, resource_of(vm))
+        yield Action("VmService/DeleteVm", resource_of(vm), implied=True)
+
+
 def _create_volume_actions(
     state: ClusterState, body: c.CreateVolume, called: str
 ) -> Iterator[Action]:
@@ -350,11 +370,12 @@ def _change_volume_actions(
     """Yield the actions of a resize, or of a move to another pool.
 
     Only ApplyVolume moves a volume, so a permit for ResizeVolume is not enough for a move. A policy
-    that protects a volume by forbidding ResizeVolume also prevents the move.
+    that protects a volume by forbidding ResizeVolume also prevents the move. The same holds for a
+    change of the deletion protection.
     """
     resource = resource_of(state.volumes[body.name])
     yield Action("VolumeService/ResizeVolume", resource)
-    if body.pool is not UNSET:
+    if body.pool is not UNSET or body.deletion_protection is not UNSET:
         yield Action("VolumeService/ApplyVolume", resource)
 
 
@@ -414,6 +435,8 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     c.ImportVm: _import_vm_actions,
     c.ChangeVm: _change_vm_actions,
     c.DeleteVm: _delete_vm_actions,
+    UndeleteVm: _undelete_vm_actions,
+    PurgeDeletedVm: _purge_vm_actions,
     c.BeginMigration: _begin_migration_actions,
     c.BeginPlan: _begin_plan_actions,
     RecoverVm: _failover_actions,

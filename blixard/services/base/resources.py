@@ -23,6 +23,7 @@ from blixard.security.policy import CLUSTER, Resource
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
 from blixard.state.cluster import ClusterState
+from blixard.state.vm import retention
 
 Record = VmRecord | ImageRecord | VolumeRecord
 SUBJECT_FIELD = "name"
@@ -224,6 +225,12 @@ def _find_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None
     return "vm", name if vm is None else vm.name, vm
 
 
+def _find_deleted_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    uuid = getattr(request, "uuid", "")
+    found = retention.find(state, request.name, uuid, request.tenant) if request.name else []
+    return "vm", request.name, found[0].vm if len(found) == 1 else None
+
+
 def _clone_source(state: ClusterState, request: Any) -> VmRecord | None:
     """Return the source VM of a clone request."""
     if isinstance(request, r.CloneVmRequest):
@@ -341,6 +348,7 @@ def _image_list(state: ClusterState, request: Any) -> tuple[str, str, Record | N
 _CLUSTER = (CLUSTER,)
 _FINDERS: Mapping[ResourceKind, Callable[[ClusterState, Any], tuple[str, str, Record | None]]] = {
     ResourceKind.VM: _find_vm,
+    ResourceKind.DELETED_VM: _find_deleted_vm,
     ResourceKind.BACKUPS: _find_vm,
     ResourceKind.VOLUME: _find_volume,
     ResourceKind.IMAGE: _find_image,

@@ -38,6 +38,7 @@ _FIELD_LEVELS = {
     "drop_labels": c.INTEGRITY_LEVEL,
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
     "witness": c.HA_LEVEL,
+    "deletion_protection": c.DELETION_PROTECTION_LEVEL,
     "pool": c.POOLS_LEVEL,
     "expect_revision": REVISIONS_LEVEL,
     "wait_for_move": LIVE_CHANGES_LEVEL,

@@ -311,6 +311,7 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
         pool=record.pool or "",
         current_pool=record.location.pool,
         move_error=pools.move_error(pools.volume_disk(record)),
+        deletion_protection=record.deletion_protection is True,
     )
 
 
@@ -319,7 +320,8 @@ def volume_yaml(record: VolumeRecord | None) -> str:
     if record is None:
         return ""
     pool = {"pool": record.pool} if record.pool else {}
-    return dump({"name": record.name, "size_mib": record.size_mib, **pool})
+    protection = {"deletion_protection": True} if record.deletion_protection else {}
+    return dump({"name": record.name, "size_mib": record.size_mib, **pool, **protection})
 
 
 def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> Node:

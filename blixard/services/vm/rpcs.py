@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
+from blixard.model.deleted_vm import RETENTION_SECONDS_MAX
 from blixard.model.errors import invalid
+from blixard.model.replicated.commands import VM_RETENTION_LEVEL
 from blixard.model.replicated.snapshots import DESCRIPTION_MAX
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
@@ -19,6 +21,7 @@ from blixard.services.validation.fields import (
     DOMAIN_MAX,
     NAME,
     NEW_POWER,
+    NODE,
     OWNER,
     SIZE,
     TENANT,
@@ -27,6 +30,7 @@ from blixard.services.validation.fields import (
     required,
     seconds,
 )
+from blixard.services.vm import deleted
 from blixard.services.vm.service import VmService
 from blixard.services.vm.snapshots import SnapshotService
 from blixard.services.vm.start_without_quorum import start_vm_alone
@@ -83,6 +87,8 @@ def _check_apply_volume(request: r.ApplyVolumeRequest) -> None:
 
 _snapshots, _volumes = SnapshotService(), VolumeService()
 
+_DELETED_VM = {**NAME, **OWNER, "uuid": line(36)}
+
 RPCS = (
     Rpc(
         r.BuildUserDataRequest,
@@ -118,6 +124,25 @@ RPCS = (
     Rpc(r.StartVmRequest, bound(VmService, lambda s: s.start_vm), NAME),
     Rpc(r.StopVmRequest, bound(VmService, lambda s: s.stop_vm), _STOP),
     Rpc(r.DeleteVmRequest, bound(VmService, lambda s: s.delete_vm), NAME),
+    Rpc(
+        r.ListDeletedVmsRequest,
+        deleted.list_deleted_vms,
+        {**OWNER, **PAGE_RULES, **NODE, "name": optional(VM_NAME)},
+    ),
+    Rpc(
+        r.UndeleteVmRequest,
+        deleted.undelete_vm,
+        {**_DELETED_VM, "new_name": optional(VM_NAME)},
+        level=VM_RETENTION_LEVEL,
+    ),
+    Rpc(r.PurgeDeletedVmRequest, deleted.purge_deleted_vm, _DELETED_VM, level=VM_RETENTION_LEVEL),
+    Rpc(r.GetVmRetentionRequest, deleted.get_vm_retention),
+    Rpc(
+        r.SetVmRetentionRequest,
+        deleted.set_vm_retention,
+        {"seconds": seconds(RETENTION_SECONDS_MAX)},
+        level=VM_RETENTION_LEVEL,
+    ),
     Rpc(r.ListVmsRequest, bound(VmService, lambda s: s.list_vms), {**OWNER, **PAGE_RULES}),
     Rpc(r.GetVmStatusRequest, bound(VmService, lambda s: s.get_vm_status), NAME),
     Rpc(

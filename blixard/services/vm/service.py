@@ -252,7 +252,8 @@ class VmService:
             assert record is not None
             encoded_vm = msgspec.msgpack.encode(views.vm(record, state))
             off = {VmState.STOPPED, VmState.FAILED, VmState.CREATING, VmState.DELETING}
-            if record.state not in off and not request.force:
+            # A protected VM is refused later. Do not advise the caller to stop that VM first.
+            if record.state not in off and not (request.force or record.spec.deletion_protection):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     _delete_blocker(record, state),

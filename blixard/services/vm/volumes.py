@@ -9,7 +9,7 @@ import msgspec
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.volume import Volume
+from blixard.model.volume import DeletionProtection, Volume
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
@@ -44,7 +44,14 @@ class VolumeService:
                     field="name",
                     reason=Reason.NAME_IN_USE,
                 )
-            return _plan(ctx, state, request.name, size_mib=request.size_mib, pool=request.pool)
+            return _plan(
+                ctx,
+                state,
+                request.name,
+                size_mib=request.size_mib,
+                pool=request.pool,
+                protection=request.deletion_protection,
+            )
 
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
@@ -87,6 +94,7 @@ class VolumeService:
                 size_mib=request.size_mib,
                 absent=request.absent,
                 pool=request.pool,
+                protection=request.deletion_protection,
             )
 
         if request.dry_run:
@@ -177,10 +185,13 @@ def _plan(
     size_mib: int = 0,
     absent: bool = False,
     pool: str = "",
+    protection: DeletionProtection | None = None,
 ) -> VolumePlan:
     """Plan a volume change. A new volume is placed on the node that the client called."""
     node = ctx.call.entry_node or ctx.node_ctx.node
-    return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node, pool=pool)
+    return plan_volume(
+        state, name, size_mib=size_mib, absent=absent, node=node, pool=pool, protection=protection
+    )
 
 
 def _volume_view(node_ctx: NodeContext, name: str) -> Volume | None:

@@ -106,6 +106,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "quotas": lambda state: (state.quotas,),
     "schedules": lambda state: (state.schedules, state.runs),
     "old_disks": lambda state: (state.old_disks,),
+    "deleted_vms": lambda state: (state.deleted_vms, state.vm_retention_seconds),
     "members": lambda state: (state.members,),
     "pools": lambda state: (state.pools,),
     "bmcs": lambda state: (state.bmcs,),

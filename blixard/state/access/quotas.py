@@ -18,6 +18,7 @@ from blixard.model.errors import Code
 from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
 from blixard.model.pool import ANY_TENANT
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken
 from blixard.model.tenant import DEFAULT, SHARED, stored
@@ -69,6 +70,7 @@ def known_tenants(state: ClusterState) -> set[str]:
         *state.quotas,
         *(name for names in tokens for name in names),
         *(vm.owner for vm in state.vms.values()),
+        *(deleted.vm.owner for deleted in state.deleted_vms.values()),
         *(volume.owner for volume in state.volumes.values()),
         *(image.owner for image in state.images.values()),
     } - {DEFAULT_QUOTA_TENANT}
@@ -114,9 +116,16 @@ def tenant_usage(state: ClusterState, tenant: str, level: int) -> Amounts:
         vms=len(vms),
         vcpus=sum(size.vcpus for size in sizes),
         memory_mib=sum(size.memory_mib for size in sizes),
-        disk_mib=volumes + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
+        disk_mib=volumes
+        + _retained_mib(state, tenant)
+        + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
         images=sum(1 for image in state.images.values() if image.tenant == stored_tenant),
     )
+
+
+def _retained_mib(state: ClusterState, tenant: str) -> int:
+    """Return the size of a tenant's deleted VMs, which would otherwise fill the nodes unchecked."""
+    return sum(_ceil_mib(vm.disk_bytes) for vm in state.retained_vms() if vm.owner == tenant)
 
 
 def check(state: ClusterState, body: c.Body, level: int) -> None:
@@ -144,12 +153,13 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
                 field = "new_tenant"
             elif name == "disk_mib" and _added_replica_mib(state, body) == more:
                 field = "spec.protect"
-            raise Refused(
-                Code.RESOURCE_EXHAUSTED,
+            message = (
                 f"quota {name} of tenant {tenant} is {limit}: {getattr(used, name)} used, {more} "
-                "more requested",
-                field=field,
+                "more requested"
             )
+            if name == "disk_mib" and (retained_mib := _retained_mib(state, tenant)):
+                message += f"; deleted VMs use {retained_mib}: see 'blixard vm deleted'"
+            raise Refused(Code.RESOURCE_EXHAUSTED, message, field=field)
 
 
 def check_pool(
@@ -249,6 +259,9 @@ def _added_usage_without_replicas(
                 vcpus=new_size.vcpus - old_size.vcpus,
                 memory_mib=new_size.memory_mib - old_size.memory_mib,
             )
+        case UndeleteVm() if (deleted := state.deleted_vms.get(body.uuid)) is not None:
+            vm = replace(deleted.vm, spec=replace(deleted.vm.spec, disks=body.disks))
+            return vm.owner, replace(_new_vm_usage(state, vm, ()), disk_mib=_replica_mib(state, vm))
         case c.CreateVolume():
             return body.volume.owner, Amounts(disk_mib=body.volume.size_mib)
         case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:

@@ -18,7 +18,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
-from blixard.state.vm import clones, generation_id, permits
+from blixard.state.vm import clones, deletion_protection, generation_id, permits
 
 RuleResult = tuple[ClusterState, str]
 
@@ -98,6 +98,10 @@ def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
     if restoring is UNSET or not restoring.revision:
         return state
     old = replaced_vm(state, body)
+    if old is not None:
+        attached = (state.volumes.get(disk.volume) for disk in old.spec.disks)
+        replaced = (volume for volume in attached if volume and volume.uuid in restoring.volumes)
+        deletion_protection.check([old, *replaced], "replace")
     if restoring.host_is_off is True:
         return _fence_and_remove(state, old, body, restoring)
     if old is None or (old.revision, old.node) != (restoring.revision, body.vm.node):

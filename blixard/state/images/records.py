@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.deleted_vms import purge_command
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
@@ -142,7 +143,25 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
             f"delete them, or eject it{snapshots}, first",
             field="name",
         )
+    _check_no_deleted_user(state, image, is_last_record=len(same_content) == 1)
     return boot_traces.without_orphans(replace(state, images=state.images.remove(key))), key
+
+
+def _check_no_deleted_user(
+    state: ClusterState, image: ImageRecord, *, is_last_record: bool
+) -> None:
+    for vm in state.retained_vms():
+        if any(
+            sha256 == image.sha256 and (is_last_record or name == image.key)
+            for name, sha256 in vm.images
+        ):
+            message = f"the content of image {image.key} is in use"
+            if image.owner in {vm.owner, SHARED}:
+                message = (
+                    f"the deleted VM {vm.name} needs image {image.key}: wait until its retention "
+                    f"ends, or run {purge_command(vm)}"
+                )
+            raise Refused(Code.FAILED_PRECONDITION, message, field="name")
 
 
 def _check_name_unused(state: ClusterState, image: ImageRecord) -> None:
@@ -152,7 +171,7 @@ def _check_name_unused(state: ClusterState, image: ImageRecord) -> None:
     levels allowed deleting a record that was in use, if another record had the same content. Also,
     removing a node deletes the records of the images that no other node stores.
     """
-    for vm in state.vms.values():
+    for vm in (*state.vms.values(), *state.retained_vms()):
         for name, sha256 in vm.images:
             if name == image.key and sha256 != image.sha256:
                 why = f"image {name} is taken"

@@ -64,6 +64,7 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
         (state.vms[uuid] for uuid in state.replicas_by_node.get(node, ())), key=lambda vm: vm.name
     )
     vms += vms_covered_by(state, node)
+    vms += _retained_on(state, node)
     for vm in vms:
         for _, sha256 in vm.images:
             users.setdefault(sha256, vm)
@@ -74,7 +75,12 @@ def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
     """Return whether a VM on the node, or a VM that may fail over to it, needs the image."""
     covered = (vm.uuid for vm in vms_covered_by(state, node))
     uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()), covered)
-    return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
+    vms = chain((state.vms[uuid] for uuid in uuids), _retained_on(state, node))
+    return any(needed == sha256 for vm in vms for _, needed in vm.images)
+
+
+def _retained_on(state: ClusterState, node: str) -> list[VmRecord]:
+    return [vm for vm in state.retained_vms() if vm.node == node]
 
 
 def set_placement(state: ClusterState, command: c.Command, body: c.PlaceImage) -> RuleResult:
@@ -137,6 +143,7 @@ def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterabl
         # change the image does not include seeing the VM.
         visible = any(image.owner in {vm.owner, SHARED} for image in records)
         user = f"VM {vm.name}" if visible else "another tenant's VM"
+        user = f"{user} (deleted)" if vm.uuid in state.deleted_vms else user
         user = user if vm.node == node else f"the disk replica of {user}"
         return f"{user} on {node} needs image {name}"
     node_record = state.nodes.get(node)

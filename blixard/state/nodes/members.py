@@ -110,6 +110,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
             field="data_lost",
             reason=Reason.NODE_HAS_VMS if state.vms_by_node.get(body.name) else "",
         )
+    removal.check_deletion_protection(state, body.name)
     state = removal.without_node(state, body.name)
     state = vm_table.with_nodes(state, state.nodes.discard(body.name))
     state = replace(

@@ -24,6 +24,7 @@ from blixard.state.pools.disks import has_shared_disk
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
+from blixard.state.vm import deletion_protection, retention
 
 NAMES_SHOWN = 5
 
@@ -50,6 +51,14 @@ def removal_blocker(state: ClusterState, node: str) -> str:
     return "; ".join(reasons)
 
 
+def check_deletion_protection(state: ClusterState, node: str) -> None:
+    """Refuse a removal that would delete the record of a protected VM or volume."""
+    state = _with_survivors_reassigned(state, node)
+    deletion_protection.check((vm for vm in state.vms_sorted() if vm.node == node), "name")
+    volumes = (volume for volume in state.volumes_sorted() if volume.node == node)
+    deletion_protection.check(volumes, "name")
+
+
 def describe_data_loss(
     state: ClusterState, node: str, last_replica_reasons: Mapping[str, str] | None = None
 ) -> str:
@@ -68,10 +77,14 @@ def describe_data_loss(
         for vm in state.vms_sorted()
         if vm.node == node != after_failover.vms[vm.uuid].node and not vm.location.is_shared
     ]
+    still_retained = retention.without_node(state, node).deleted_vms
     kinds = {
         "VMs": [vm.name for vm in after_failover.vms_sorted() if vm.node == node],
         "volumes": [
             volume.name for volume in after_failover.volumes_sorted() if volume.node == node
+        ],
+        "deleted VMs (see 'blixard vm purge')": [
+            vm.name for vm in state.retained_vms() if vm.uuid not in still_retained
         ],
         "images": [image.key for image in state.images_sorted() if image.holders == (node,)],
     }
@@ -116,6 +129,7 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     volumes are removed, as are the images that only this node stored. The node is no longer listed
     as a holder of any other image. VMs whose home was this node no longer have a home.
     """
+    state = retention.without_node(state, node)
     state = pools.without_node(_with_survivors_reassigned(state, node), node)
     if node in state.vms_by_node:
         state = vm_table.with_all_vms(state, [vm for vm in state.vms.values() if vm.node != node])

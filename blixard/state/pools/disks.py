@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model.pool import DiskLocation, PoolRecord, describe_pool
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
+from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.pools import DiskRef
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import MIB, VolumeRecord
@@ -30,10 +31,13 @@ class StoredDisk(NamedTuple):
     requested_pool: str
     location: DiskLocation
     deleting: bool
+    of_deleted_vm: bool = False
 
     @property
     def description(self) -> str:
         """How a message refers to the disk."""
+        if self.of_deleted_vm:
+            return f"the root disk of the deleted VM {self.name} (see 'blixard vm purge')"
         return f"volume {self.name}" if self.ref.volume else f"the root disk of VM {self.name}"
 
     @property
@@ -49,6 +53,11 @@ def root_disk(vm: VmRecord) -> StoredDisk:
     return StoredDisk(
         ref, vm.name, vm.node, vm.owner, size_mib, vm.spec.pool, vm.location, vm.deleting
     )
+
+
+def retained_disk(deleted: DeletedVmRecord) -> StoredDisk:
+    """Return a deleted VM's root disk."""
+    return root_disk(deleted.vm)._replace(deleting=deleted.purging, of_deleted_vm=True)
 
 
 def volume_disk(volume: VolumeRecord) -> StoredDisk:
@@ -84,7 +93,8 @@ def disks_in(state: ClusterState, pool: str) -> Iterator[StoredDisk]:
     """Yield the visible disks that a pool holds or is about to hold."""
     vms = (vm for vm in state.visible_vms() if vm.spec.pool or vm.root_location)
     volumes = (volume for volume in state.volumes.values() if volume.pool or volume.file_location)
-    disks = (*map(root_disk, vms), *map(volume_disk, volumes))
+    retained = map(retained_disk, state.deleted_vms.values())
+    disks = (*map(root_disk, vms), *map(volume_disk, volumes), *retained)
     return (disk for disk in disks if pool in disk.pools)
 
 

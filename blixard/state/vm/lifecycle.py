@@ -32,10 +32,12 @@ from blixard.state.vm import (
     addresses,
     clones,
     crashes,
+    deletion_protection,
     forwards,
     generation_id,
     live_changes,
     permits,
+    retention,
     tenant_transfer,
 )
 from blixard.state.vm.snapshots import volume_change_blocker, with_later_volumes
@@ -61,6 +63,12 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
         )
     if vm.uuid in state.vms:
         raise Refused(Code.CONFLICT, f"UUID {vm.uuid} is taken")
+    if vm.uuid in state.deleted_vms:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"a deleted VM still has the UUID {vm.uuid}: undelete or purge that VM, which "
+            "'blixard vm deleted' lists",
+        )
     if state.image_by_content(vm.image_sha256) is None:
         raise Refused(
             Code.CONFLICT, f"image {vm.image} was deleted concurrently", field="spec.image"
@@ -68,7 +76,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
     if command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_image_references(state, None, vm)
     _check_fits(state, vm.node, vm.spec)
-    if vm.clone_of is UNSET:  # A clone must be on its source's node.
+    if vm.clone_of is UNSET and not vm.was_undeleted:  # Otherwise a disk determines the node.
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
     if vm.report.power_generation or vm.deleting:
@@ -262,10 +270,12 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if body.expect_revision not in {0, vm.revision}:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
+    deletion_protection.check([vm], "name")
     clones.check_not_being_copied(state, vm)
     changed = replace(
         vm,
         deleting=True,
+        retention_seconds=retention.seconds_for(state, vm),
         stop_force=body.stop_force,
         stop_timeout_seconds=body.stop_timeout_seconds,
         revision=vm.revision + 1,

@@ -18,7 +18,7 @@ from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, permits
+from blixard.state.vm import clones, deletion_protection, permits
 from blixard.state.vm.detached_volumes import without_reattached
 
 RuleResult = tuple[ClusterState, str]
@@ -30,7 +30,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Rul
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> RuleResult:
-    """Grow a volume or request its move to another pool, unless it was changed concurrently."""
+    """Change a volume's size, pool or deletion protection, unless it was changed concurrently."""
     volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
@@ -43,6 +43,10 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
             "shrink",
             field="size_mib",
         )
+    if body.deletion_protection is not UNSET:
+        volume = replace(volume, deletion_protection=body.deletion_protection or UNSET)
+        if body.pool is UNSET and body.size_mib == volume.size_mib:
+            return _put(state, replace(volume, revision=volume.revision + 1)), volume.name
     if body.pool is not UNSET:
         location = after_new_request(volume.file_location, command.level)
         volume = replace(volume, pool=body.pool or UNSET, file_location=location)
@@ -59,6 +63,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Rul
     volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
+    deletion_protection.check([volume], "name")
     if (vm := state.vm_by_volume(volume.name)) is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,

@@ -20,6 +20,7 @@ export const VM_FIELDS = {
   name: {"name": "name", "type": "string", "kind": "plain", "group": "identity", "option": "name", "flag": "name", "label": "", "unit": "", "changeable": false, "empty": null, "choices": []},
   description: {"name": "description", "type": "string", "kind": "notes", "group": "identity", "option": "description", "flag": "description", "label": "Description", "unit": "", "changeable": true, "empty": "", "choices": []},
   labels: {"name": "labels", "type": "string_map", "kind": "plain", "group": "identity", "option": "labels", "flag": "labels", "label": "", "unit": "", "changeable": true, "empty": null, "choices": []},
+  deletion_protection: {"name": "deletion_protection", "type": "boolean", "kind": "plain", "group": "identity", "option": "deletion_protection", "flag": "deletion-protection", "label": "Deletion protection", "unit": "", "changeable": true, "empty": false, "choices": []},
   vcpus: {"name": "vcpus", "type": "integer", "kind": "plain", "group": "cpu_and_memory", "option": "vcpus", "flag": "vcpus", "label": "", "unit": "CPUs", "changeable": true, "empty": 0, "choices": []},
   memory_mib: {"name": "memory_mib", "type": "integer", "kind": "size", "group": "cpu_and_memory", "option": "memory", "flag": "memory", "label": "", "unit": "MiB", "changeable": true, "empty": 0, "choices": []},
   max_vcpus: {"name": "max_vcpus", "type": "integer", "kind": "plain", "group": "cpu_and_memory", "option": "max_vcpus", "flag": "max-vcpus", "label": "", "unit": "CPUs", "changeable": true, "empty": 0, "choices": []},

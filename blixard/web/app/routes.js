@@ -17,6 +17,7 @@ export const ROUTES = [
   { path: "/vms", section: "vms", load: () => import("../screens/vms/vm-list.js") },
   { path: "/vms/:name/:tab?", section: "vms", load: () => import("../screens/vm/vm.js") },
   { path: "/create-vm", section: "vms", load: () => import("../screens/vm/create.js") },
+  { path: "/deleted-vms", section: "vms", load: () => import("../screens/vms/deleted.js") },
   { path: "/edit-vm/:name", section: "vms", load: () => import("../screens/vm/edit.js") },
 
   { path: "/hosts", section: "hosts", load: () => import("../screens/hosts/hosts.js") },

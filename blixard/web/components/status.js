@@ -14,7 +14,7 @@ const STATES_BY_TONE = {
   ok: "running active ready completed done protected verified chosen healthy valid ok",
   info:
     "creating starting stopping migrating deleting draining joining catching_up preparing transferring switching " +
-    "completing copying fetching verifying cancelling in_progress due",
+    "completing copying fetching verifying cancelling in_progress due purging",
   warn: "paused unknown cordoned drained unprotected failing_over unverified late overdue missing",
   danger: "failed unreachable unhealthy mismatch expired banned damaged refused",
 };

@@ -129,11 +129,18 @@ function setImageRules({ rules, update_mask }) {
 }
 
 /** `context.is_new`: no volume has this name yet. @type {Mapping} */
-function applyVolume({ name, size_mib, tenant, pool, absent }, { is_new }) {
+function applyVolume({ name, size_mib, tenant, pool, absent, deletion_protection }, { is_new }) {
   if (absent) {
     return {
       task: task("Delete the volume", name, "volume", { name, state: "absent" }),
       commands: [command("volume delete", [name], { yes: true })],
+    };
+  }
+  if (deletion_protection) {
+    const isOn = deletion_protection === "enabled";
+    return {
+      task: task("Set the deletion protection of", name, "volume", { name, deletion_protection: isOn }),
+      commands: [command("volume update", [name], { "deletion-protection": isOn, "no-deletion-protection": !isOn })],
     };
   }
   if (pool && !is_new) {

@@ -96,6 +96,27 @@ export const VM_MAPPINGS = {
   "VmService/ResumeVm": power("Resume", "started"),
   "VmService/DeleteVm": deleteVm,
 
+  "VmService/UndeleteVm": ({ name, uuid, new_name, without_nics }) => ({
+    task: task("Undelete", name, "deleted_vm", {
+      name,
+      uuid,
+      state: "undeleted",
+      ...nonEmpty({ new_name, without_nics }),
+    }),
+    commands: [command("vm undelete", [name], nonEmpty({ uuid, as: new_name, "without-nics": without_nics }))],
+  }),
+  "VmService/PurgeDeletedVm": ({ name, uuid }) => ({
+    task: task("Purge", name, "deleted_vm", { name, uuid, state: "purged" }),
+    commands: [command("vm purge", [name], { uuid, yes: true })],
+  }),
+  "ClusterService/SetVmRetention": ({ seconds }) => {
+    const keep = seconds ? duration(seconds) : "0";
+    return {
+      task: task("Set the retention of", "deleted VMs", "vm_retention", { keep }),
+      commands: [command("cluster retention", [], { keep })],
+    };
+  },
+
   "VmService/MigrateVm": ({ vm_name: name, target_node_id: node, live_migration, offline, force, mib_per_second }) => {
     const shared = nonEmpty({ live: live_migration, offline, force, limit: size(mib_per_second) });
     return {

@@ -47,7 +47,7 @@ async def test_delete_asks_for_confirmation(
     assert process.returncode == code
     assert ("web1" in cluster.vms) is (code != 0)
     assert out == (b"web1 is deleted\n" if code == 0 else b"")
-    assert b"Permanently delete VM web1, including the root disk? [y/N]" in os.read(outer, 4096)
+    assert b"Delete VM web1, including the root disk? [y/N]" in os.read(outer, 4096)
     os.close(outer)
 
 

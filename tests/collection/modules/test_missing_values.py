@@ -27,6 +27,7 @@ HARMLESS = {
     "placement.cpu_overcommit placement.host_memory placement.free_disk "
     "placement.enforce images images.replicas images.predict images.unused_days "
     "images.versions images.streaming",
+    "DELETED_VM": "new_name",
     "HA_INFO": "without",
     "IMAGE": "path controller_path node_path url url_username url_password url_headers "
     "metadata replicas pinned prefetched",
@@ -59,6 +60,7 @@ HARMLESS = {
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 REFUSED = {
+    "DELETED_VM": "uuid",
     "NETWORK": "tenant vlan",
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "

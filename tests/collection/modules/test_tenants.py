@@ -49,7 +49,8 @@ def test_every_module_with_a_tenant_is_covered() -> None:
         for name, spec in SPECS.items()
         if spec["argument_spec"].keys() & {"tenant", "tenants"} and not name.endswith("_INFO")
     }
-    assert modules == {*DELETING, *CREATING, "token", "quota"}  # a quota's tenant is its key
+    # The tenant is the key of a quota, and a part of the key of a deleted VM.
+    assert modules == {*DELETING, *CREATING, "token", "quota", "deleted_vm"}
 
 
 @pytest.mark.usefixtures("any_daemon_version")

@@ -37,6 +37,7 @@ BOUND: tuple[Any, ...] = (
     r.DeletePoolRequest(name="a"),
 )
 EXEMPT = {
+    "the tenant selects the deleted VM": "UndeleteVm PurgeDeletedVm",
     "creates a resource": "CreateVm CloneVm ImportVm AdoptVm CreateVolume RestoreVmDisk",
     "transfers an existing image": "UploadVmImage ShareVmImage FetchVmImage",
     "the tenant is the key": "SetTenantQuota RemoveTenantQuota",

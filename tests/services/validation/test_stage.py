@@ -155,6 +155,7 @@ VALID_WHEN_EMPTY = {
     *("VmService/ImportVm", "ClusterService/RaisePlatform"),
     "ClusterService/BalanceCluster",  # no limit on the number of migrations
     "ClusterService/SetHaArmed",  # arms, which is the state of a new cluster
+    "ClusterService/SetVmRetention",  # no retention, as in a new cluster
     "VmService/DeleteVmBackups",  # without backups, it only frees space
 }
 CHANGES = {m.key for m in METHODS if m.effect is Effect.REPLICATED} - VALID_WHEN_EMPTY

@@ -15,6 +15,7 @@ ROUTES = (
     "/vms/db-1/backups",
     "/vms/db-1/history",
     "/create-vm",
+    "/deleted-vms",
     "/edit-vm/db-1",
     "/hosts",
     "/hosts/n1",

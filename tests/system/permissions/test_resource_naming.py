@@ -24,7 +24,7 @@ from blixard.model.schedule import BackupScheduleSpec, PutSchedule, Retention
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord
-from blixard.schema.methods import BY_KEY, METHODS, Method
+from blixard.schema.methods import BY_KEY, METHODS, Method, ResourceKind
 from blixard.security.policy import BY_ROLE, Permission
 from blixard.services.authz.actions import command_actions
 from blixard.services.base.resources import resource_of
@@ -41,6 +41,7 @@ from tests.support.vm.backups import (
     store_path,
     verify_backups,
 )
+from tests.support.vm.deleted import delete_and_retain
 from tests.system.permissions.test_actions import set_policy
 from tests.system.permissions.test_decision_table import decision, request_for
 
@@ -115,6 +116,9 @@ def methods_of(service: str, *fields: str) -> Iterator[Method]:
 def vm_cases(env: Environment, operation: str) -> Iterator[Case]:
     vm, resource = env.node.vm(NAME), f"vm/{NAME}"
     for method in methods_of("VmService", "name", "vm_name", "spec"):
+        if method.resource is ResourceKind.DELETED_VM:
+            yield Case("name", method, request_for(method, "guarded-gone"), "vm/guarded-gone")
+            continue
         of_backups = method.where is BY_KEY["VmService/ListVmBackups"].where
         yield Case("name", method, request_for(method, NAME), resource)
         if method.name == "DeleteVmBackups":
@@ -183,6 +187,8 @@ async def test_a_forbid_applies_however_the_resource_is_named(
     env: Environment, condition: str
 ) -> None:
     node = env.node
+    await node.apply("guarded-gone", image="common", labels=LABELS)
+    await delete_and_retain(node, "guarded-gone")
     cases = list(vm_cases(env, await begin_migration(node)))
     if condition == BY_NAME:
         await node.upload(CONTENT, name=NAME)

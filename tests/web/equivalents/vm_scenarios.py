@@ -228,3 +228,45 @@ def snapshots(cluster: WebCluster, _directory: Path) -> Rounds:
         case("snapshot.delete", "forget", (menu, "Delete"), {}, {"vm/forget": {"snapshots": {}}}),
         case("vm.clone", "origin", (menu, "Clone"), {}, {"vm/origin-clone": {"state": "stopped"}}),
     ]
+
+
+@scenario("deleted-vm.retention deleted-vm.undelete deleted-vm.purge volume.protect")
+def deleted_vms(cluster: WebCluster, _directory: Path) -> Rounds:
+    def retention(days: int) -> Case:
+        expected = {"retention": {"seconds": days * 86_400}}
+        return Case(
+            "deleted-vm.retention",
+            "/deleted-vms",
+            ["Set retention"],
+            {"seconds": str(days)},
+            expected,
+        )
+
+    def protection(item: str, *, is_on: bool) -> Case:
+        expected = {"volume/ledger": {"deletion_protection": is_on}}
+        return Case("volume.protect", "/volumes", [("Actions for ledger", item)], {}, expected)
+
+    def action(item: str, name: str, fields: dict[str, Any], expected: dict[str, Any]) -> Case:
+        steps = [(f"Actions for {name}", item)]
+        return Case(
+            f"deleted-vm.{item.lower()}", "/deleted-vms", steps, fields, expected, has_ids=True
+        )
+
+    names = ("wanted", "junk")
+    create_vms(cluster, " ".join(names), running=False)
+    cluster.client.create_volume("ledger", 8)
+    yield [retention(7), protection("Protect from deletion", is_on=True)]
+    for name in names:
+        cluster.client.delete_vm(name)
+    wait_for(cluster, names, WaitCondition.ABSENT)
+    yield [
+        action(
+            "Undelete",
+            "wanted",
+            {"new_name": "back", "without_nics": True},
+            {"vm/back": {"state": "stopped", "nics": []}},
+        ),
+        action("Purge", "junk", {"confirmation": "junk"}, {"deleted/junk": None}),
+        retention(0),
+        protection("Allow deletion", is_on=False),
+    ]

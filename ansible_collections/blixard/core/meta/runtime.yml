@@ -11,6 +11,8 @@ action_groups:
     - blixard_cluster
     - blixard_cluster_backup
     - blixard_cluster_info
+    - blixard_deleted_vm
+    - blixard_deleted_vm_info
     - blixard_domain_info
     - blixard_ha
     - blixard_ha_info
@@ -46,6 +48,7 @@ action_groups:
     - blixard_vm_info
     - blixard_vm_migrate
     - blixard_vm_recover
+    - blixard_vm_retention
     - blixard_vm_snapshot
     - blixard_vms
     - blixard_volume
@@ -70,6 +73,10 @@ plugin_routing:
       redirect: blixard.core.blixard_cluster_backup
     cluster_info:
       redirect: blixard.core.blixard_cluster_info
+    deleted_vm:
+      redirect: blixard.core.blixard_deleted_vm
+    deleted_vm_info:
+      redirect: blixard.core.blixard_deleted_vm_info
     domain_info:
       redirect: blixard.core.blixard_domain_info
     ha:
@@ -140,6 +147,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_migrate
     vm_recover:
       redirect: blixard.core.blixard_vm_recover
+    vm_retention:
+      redirect: blixard.core.blixard_vm_retention
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
     vms:
@@ -165,6 +174,10 @@ plugin_routing:
       redirect: blixard.core.blixard_cluster_backup
     cluster_info:
       redirect: blixard.core.blixard_cluster_info
+    deleted_vm:
+      redirect: blixard.core.blixard_deleted_vm
+    deleted_vm_info:
+      redirect: blixard.core.blixard_deleted_vm_info
     domain_info:
       redirect: blixard.core.blixard_domain_info
     ha:
@@ -235,6 +248,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_migrate
     vm_recover:
       redirect: blixard.core.blixard_vm_recover
+    vm_retention:
+      redirect: blixard.core.blixard_vm_retention
     vm_snapshot:
       redirect: blixard.core.blixard_vm_snapshot
     vms:

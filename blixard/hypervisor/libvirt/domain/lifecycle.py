@@ -222,12 +222,14 @@ def undefine(
     owner: str,
     network: str,
     macs: Collection[str] = (),
+    keep_files: bool = False,
 ) -> None:
     """Force off and undefine the domain if it exists, and remove its DHCP reservations.
 
     :param network: the name of the libvirt network that implements Blixard's ``nat`` network.
     :param macs: the MAC addresses whose reservations are removed if the domain is already gone, as
         after a migration. For an existing domain, the addresses come from its mark.
+    :param keep_files: keep the UEFI variables, the TPM state and the snapshots in the disks.
 
     Raises FAILED_PRECONDITION if the domain is not managed or uses another directory.
     """
@@ -247,8 +249,11 @@ def undefine(
     with suppress_errors(is_no_domain):
         if domain.isActive():
             _call_idempotently(domain.destroy, lambda: not domain.isActive())
-        delete_volume_snapshots(domain)
-        domain.undefineFlags(UNDEFINE_ALL)
+        if keep_files:
+            domain.undefineFlags(UNDEFINE_KEEP_FILES | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_TPM)
+        else:
+            delete_volume_snapshots(domain)
+            domain.undefineFlags(UNDEFINE_ALL)
     update_reservations(connect, network, owner, {}, () if mark is None else mark.addresses.keys())
 
 

@@ -23,7 +23,11 @@ from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
-from blixard.hypervisor.libvirt.migration.xml import relocate_domain, relocate_snapshot
+from blixard.hypervisor.libvirt.migration.xml import (
+    relocate_domain,
+    relocate_snapshot,
+    with_domain_name,
+)
 from blixard.hypervisor.libvirt.xml.disks import disk_paths, volume_name, volumes
 from blixard.hypervisor.libvirt.xml.domain import domain_directory, parse_xml, root_disk_path
 from blixard.model.errors import BlixardError, Code
@@ -212,7 +216,7 @@ def define_snapshots(connect: Any, /, *, uuid: str, owner: str, metadata: Domain
         flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
         if parse_xml(xml).findtext("name") == metadata.current:
             flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT
-        domain.snapshotCreateXML(xml, flags)
+        domain.snapshotCreateXML(with_domain_name(xml, domain.name()), flags)
 
 
 def relocate_saved_memory(connect: Any, /, *, name: str, layout: TargetLayout) -> None:

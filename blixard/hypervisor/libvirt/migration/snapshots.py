@@ -75,6 +75,21 @@ def set_aside(connect: Any, /, *, uuid: str, owner: str, metadata: DomainMetadat
         snapshot.delete(libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY)
 
 
+def save_metadata(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Copy the metadata of a domain that is about to be undefined to a file, unless it is there."""
+    domain = find_managed(connect, uuid, owner)
+    if domain is not None and not (files := domain_files(domain)).snapshot_note.exists():
+        write_note(files, offline_files.read_metadata(domain))
+
+
+def noted_definition(files: VmFiles) -> str:
+    """Return the definition in the stored metadata, or '' if it cannot be read. Blocks."""
+    try:
+        return offline_files.decode_metadata(files.snapshot_note.read_bytes()).definition
+    except (OSError, BlixardError):
+        return ""
+
+
 async def accept(domain: Domain, metadata: DomainMetadata) -> None:
     """On the target: prepare the received disks for libvirt's copy, and store the metadata."""
     writable = (domain.overlay.path, *(disk.path for disk in domain.disks if not disk.read_only))

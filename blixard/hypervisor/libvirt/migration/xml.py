@@ -111,6 +111,14 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
     return to_xml(root)
 
 
+def with_domain_name(xml: str, name: str) -> str:
+    """Return a snapshot's XML for a domain that was defined again, possibly under another name."""
+    root = from_xml(xml)
+    for element in (*root.iterfind("domain/name"), *root.iterfind("inactiveDomain/name")):
+        element.text = name
+    return to_xml(root)
+
+
 def _remove_implicit_watchdog(domain: Element) -> None:
     """Remove the machine's built-in watchdog from a definition.
 

@@ -16,6 +16,7 @@ import {
 import { html } from "../../lib/html.js";
 import { useNodes, useSynced, useVm } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
+import { useDeletionSummary } from "../vms/retention.js";
 import { previewState } from "./power-dialogs.js";
 
 /** @import { VmDialogProps } from "./power-dialogs.js" */
@@ -240,7 +241,7 @@ export function DeleteDialog({ vm: { name, state }, onClose }) {
       method=${method}
       request=${request}
       dryRun=${preview}
-      summary="The root disk, the snapshots and the replicas are deleted permanently. Volumes and backups are kept."
+      summary=${useDeletionSummary()}
       success="Deleting ${name}"
       onDone=${() => leavePageOf(name, href("vms"))}
       onClose=${onClose}

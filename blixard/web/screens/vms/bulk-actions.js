@@ -15,6 +15,7 @@ import { compareNames, count, number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes, useVms } from "../../store/cluster.js";
 import { can } from "../../store/session.js";
+import { useDeletionSummary } from "./retention.js";
 
 /** @typedef {{vms: Schema<"VmSummary">[], onDone: () => void, onClose: () => void}} Props */
 
@@ -177,7 +178,7 @@ function DeleteDialog({ vms, ...props }) {
       doneText="Deleting"
       danger
       typeToConfirm="delete"
-      summary="The root disks and snapshots are deleted permanently. Volumes and backups are kept."
+      summary=${useDeletionSummary()}
       items=${items}
       ...${props}
     >

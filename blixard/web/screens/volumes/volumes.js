@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { setQuery } from "../../app/router.js";
 import {
+  Badge,
   Button,
   Card,
   ChangeDialog,
@@ -35,7 +36,8 @@ const COLUMNS = [
     id: "name",
     label: "Volume",
     sort: (volume) => volume.name,
-    cell: (volume) => html`<strong>${volume.name}</strong>`,
+    cell: (volume) =>
+      html`<strong>${volume.name}</strong> ${volume.deletion_protection && html`<${Badge}>Deletion protection<//>`}`,
   },
   {
     id: "state",
@@ -100,6 +102,12 @@ const COLUMNS = [
           icon: "edit",
           needs: "VolumeService/ResizeVolume",
           onSelect: () => openDialog(MoveDialog, { volume }),
+        },
+        {
+          label: volume.deletion_protection ? "Allow deletion" : "Protect from deletion",
+          icon: "lock",
+          needs: APPLY,
+          onSelect: () => openDialog(ProtectionDialog, { volume }),
         },
         {
           label: "Delete",
@@ -177,6 +185,16 @@ function MoveDialog({ volume, onClose }) {
     request=${request} success=${`Moving ${volume.name}`} onClose=${onClose}>
     <p>The volume moves to another storage pool in the background, also while a guest uses it.</p>
     <${PoolField} name="pool" value=${pool} onChange=${setPool} />
+  <//>`;
+}
+
+/** @param {VolumeDialogProps} props */
+function ProtectionDialog({ volume: { name, deletion_protection: isProtected }, onClose }) {
+  const position = isProtected ? "off" : "on";
+  return html`<${ChangeDialog} kind="volume.protect" title=${`Deletion protection of ${name}`} confirm=${`Turn ${position}`}
+    dryRun method=${APPLY} request=${{ name, deletion_protection: isProtected ? "disabled" : "enabled" }}
+    success=${`Turned the deletion protection of ${name} ${position}`} onClose=${onClose}>
+    <p>A protected volume cannot be deleted, or replaced from a backup.</p>
   <//>`;
 }
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model.vm import WaitCondition
+from blixard.model.vm import VmSpec, WaitCondition
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import (
     STORE,
@@ -27,7 +27,12 @@ _PROGRAMS = ("qemu-system", "qemu-nbd", "qemu-img", "qemu-storage-daemon")
 def delete_everything(cluster: Cluster) -> None:
     """Delete all VMs, volumes, old disks and backups, and assert that nothing of them remains."""
     client = cluster.client
+    client.set_vm_retention(0)
+    for deleted in client.deleted_vms():
+        client.purge_deleted_vm(deleted.name, uuid=deleted.uuid)
     for vm in client.list_vms():
+        if vm.spec.deletion_protection:
+            client.update_vm(VmSpec(name=vm.spec.name), update_mask=("deletion_protection",))
         client.delete_vm(vm.spec.name, force=True)
         client.wait_vm(vm.spec.name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
     for volume in client.volumes():

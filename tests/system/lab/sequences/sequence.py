@@ -19,6 +19,7 @@ from tests.system.lab.sequences.steps import (
     lifecycle,
     migrations,
     snapshots,
+    undo,
 )
 from tests.system.lab.sequences.steps.base import Step
 
@@ -28,6 +29,8 @@ KINDS: tuple[type[Step], ...] = (
     lifecycle.Pause,
     lifecycle.Stop,
     lifecycle.Delete,
+    undo.DeleteProtected,
+    undo.Undelete,
     disks.Write,
     disks.Grow,
     disks.Attach,

@@ -299,7 +299,13 @@ options:
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      vcpus: &id020
+      deletion_protection: &id020
+        description:
+          - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
+          - To delete a protected VM, set V(false) in an earlier task.
+        type: bool
+        version_added: 0.14.0
+      vcpus: &id021
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -307,7 +313,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id021
+      memory: &id022
         description:
           - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -316,14 +322,14 @@ options:
         type: str
         aliases:
           - memory_mib
-      max_vcpus: &id022
+      max_vcpus: &id023
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id023
+      max_memory: &id024
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
@@ -332,14 +338,14 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      image: &id024
+      image: &id025
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
             Cannot be changed later.'
           - Required for a new VM.
         type: str
-      disk: &id025
+      disk: &id026
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -348,13 +354,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id026
+      cdrom: &id027
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. The guest boots from the disc if its root disk is not bootable. A change applies
             to a running guest immediately.'
         type: str
-      image_streaming: &id027
+      image_streaming: &id028
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -367,7 +373,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id028
+      pool: &id029
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -375,7 +381,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id029
+      security_groups: &id030
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -385,21 +391,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id030
+      disk_rate_limit: &id031
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id031
+      disk_iops_limit: &id032
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id032
+      network_rate_limit: &id033
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -407,12 +413,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id033
+      hostname: &id034
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id034
+      user_data: &id035
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -421,7 +427,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id035
+      network_config: &id036
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -429,14 +435,14 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      dns_servers: &id036
+      dns_servers: &id037
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Cannot be changed later.
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id037
+      firmware: &id038
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -445,7 +451,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id038
+      graphics: &id039
         description:
           - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
             Changes take effect at the next start.'
@@ -456,7 +462,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id039
+      os: &id040
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -470,7 +476,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id040
+      disk_bus: &id041
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -482,7 +488,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id041
+      nic_model: &id042
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -495,7 +501,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id042
+      clock: &id043
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -505,31 +511,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id043
+      tpm: &id044
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id044
+      secure_boot: &id045
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id045
+      hyperv: &id046
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id046
+      drivers: &id047
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id047
+      generation_id: &id048
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -537,26 +543,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id048
+      smbios_uuid: &id049
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id049
+      smbios_serial: &id050
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id050
+      secure_boot_2023: &id051
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      quiesce_replicas: &id051
+      quiesce_replicas: &id052
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -567,7 +573,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id052
+      quiesce_backups: &id053
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -577,7 +583,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id053
+      ha: &id054
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -591,7 +597,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id054
+      max_loss: &id055
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -600,7 +606,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id055
+      on_crash: &id056
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -610,7 +616,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id056
+      autostart: &id057
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -620,13 +626,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id057
+      autostart_order: &id058
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id058
+      autostart_delay: &id059
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -652,43 +658,44 @@ options:
       clone_of: *id017
       from_snapshot: *id018
       description: *id019
-      vcpus: *id020
-      memory: *id021
-      max_vcpus: *id022
-      max_memory: *id023
-      image: *id024
-      disk: *id025
-      cdrom: *id026
-      image_streaming: *id027
-      pool: *id028
-      security_groups: *id029
-      disk_rate_limit: *id030
-      disk_iops_limit: *id031
-      network_rate_limit: *id032
-      hostname: *id033
-      user_data: *id034
-      network_config: *id035
-      dns_servers: *id036
-      firmware: *id037
-      graphics: *id038
-      os: *id039
-      disk_bus: *id040
-      nic_model: *id041
-      clock: *id042
-      tpm: *id043
-      secure_boot: *id044
-      hyperv: *id045
-      drivers: *id046
-      generation_id: *id047
-      smbios_uuid: *id048
-      smbios_serial: *id049
-      secure_boot_2023: *id050
-      quiesce_replicas: *id051
-      quiesce_backups: *id052
-      ha: *id053
-      max_loss: *id054
-      on_crash: *id055
-      autostart: *id056
-      autostart_order: *id057
-      autostart_delay: *id058
+      deletion_protection: *id020
+      vcpus: *id021
+      memory: *id022
+      max_vcpus: *id023
+      max_memory: *id024
+      image: *id025
+      disk: *id026
+      cdrom: *id027
+      image_streaming: *id028
+      pool: *id029
+      security_groups: *id030
+      disk_rate_limit: *id031
+      disk_iops_limit: *id032
+      network_rate_limit: *id033
+      hostname: *id034
+      user_data: *id035
+      network_config: *id036
+      dns_servers: *id037
+      firmware: *id038
+      graphics: *id039
+      os: *id040
+      disk_bus: *id041
+      nic_model: *id042
+      clock: *id043
+      tpm: *id044
+      secure_boot: *id045
+      hyperv: *id046
+      drivers: *id047
+      generation_id: *id048
+      smbios_uuid: *id049
+      smbios_serial: *id050
+      secure_boot_2023: *id051
+      quiesce_replicas: *id052
+      quiesce_backups: *id053
+      ha: *id054
+      max_loss: *id055
+      on_crash: *id056
+      autostart: *id057
+      autostart_order: *id058
+      autostart_delay: *id059
 """

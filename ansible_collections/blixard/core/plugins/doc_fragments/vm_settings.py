@@ -16,6 +16,12 @@ options:
     description:
       - Free-form description of the VM, which may have several lines.
     type: str
+  deletion_protection:
+    description:
+      - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
+      - To delete a protected VM, set V(false) in an earlier task.
+    type: bool
+    version_added: 0.14.0
   vcpus:
     description:
       - Number of virtual CPUs. An increase up to O(max_vcpus) applies to a running guest immediately.

@@ -37,7 +37,7 @@ def assumed_deletion(client: Client, kind: str, identity: dict, error: ApiError)
 
     :raises ApiError: `error`, if the dry run of the deletion failed for another reason.
     """
-    if (error.code, error.field) != ("failed_precondition", "name"):
+    if (error.code, error.field) != ("failed_precondition", "name") or error.reason == "deletion_protected":
         raise error
     resource = find_resource(client, kind, identity) or {}
     fields = {**{field: resource.get(field) for field in _DIFF_FIELDS}, **resource.get("spec", {})}

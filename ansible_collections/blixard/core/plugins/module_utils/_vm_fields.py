@@ -52,6 +52,7 @@ SPEC_FIELDS = {
     'smbios_uuid': 'smbios_uuid',
     'smbios_serial': 'smbios_serial',
     'secure_boot_2023': 'secure_boot_2023',
+    'deletion_protection': 'deletion_protection',
 }
 """Option of blixard_vm -> field of VmSpec."""
 

@@ -15,7 +15,13 @@ from ansible_collections.blixard.core.plugins.module_utils._text import format_c
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
-_PAST_PARTICIPLES = {"create": "created", "grow": "grown", "delete": "deleted"}
+_PAST_PARTICIPLES = {
+    "create": "created",
+    "grow": "grown",
+    "delete": "deleted",
+    "protect": "protected",
+    "unprotect": "unprotected",
+}
 
 
 def info(client, params):
@@ -39,6 +45,8 @@ def ensure(client, params, check_mode):
         request["size_mib"] = mib("size", params["size"])
     if params["pool"] and not absent:
         request["pool"] = params["pool"]
+    if params["deletion_protection"] is not None and not absent:
+        request["deletion_protection"] = "enabled" if params["deletion_protection"] else "disabled"
     if params["tenant"] is not None:
         request["tenant"] = params["tenant"]
     try:

@@ -40,6 +40,13 @@ options:
       - A change moves the volume in the background, also while a guest uses it.
     type: str
     version_added: "0.13.0"
+  deletion_protection:
+    description:
+      - Refuse to delete the volume, or to replace it from a backup. If omitted, an existing volume
+        keeps its setting.
+      - To delete a protected volume, set V(false) in an earlier task.
+    type: bool
+    version_added: "0.14.0"
   tenant:
     description:
       - Tenant that owns the volume. The default for a new volume is the token's tenant, or

@@ -48,6 +48,7 @@ _VM = {
     **_refuse("the traffic of a new VM is not filtered", "security_groups"),
     **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
     **_warn("a new VM has no placement rules", "placement"),
+    **_warn("a new VM can be deleted", "deletion_protection"),
 }
 _RULE = {
     **_refuse("the rule allows all protocols", "protocol"),
@@ -69,6 +70,8 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "BACKUP_INFO": _filters("name", "tenant"),
     "BACKUP_SCHEDULE": {**_TENANT, **_warn("a new schedule keeps all backups", "keep")},
     "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
+    "DELETED_VM": {**_TENANT, **_refuse("the task acts on any deleted VM that has the name", "uuid")},
+    "DELETED_VM_INFO": _filters("name", "node", "tenant"),
     "DOMAIN_INFO": _filters("name"),
     "IMAGE": {**_TENANT, **_warn("the content is not verified against this checksum", "sha256", "checksum")},
     "IMAGE_INFO": _filters("name", "version"),
@@ -119,7 +122,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_below("defaults", _VM),
         **_below("vms", _VM),
     },
-    "VOLUME": _TENANT,
+    "VOLUME": {**_TENANT, **_warn("a new volume can be deleted", "deletion_protection")},
     "VOLUME_INFO": _filters("name", "node", "vm", "tenant"),
 }
 """Name of an argument spec -> path of an option -> what happens without the option."""

@@ -1,0 +1,95 @@
+"""Purges this node's deleted VMs when their retention ends, and removes the files of purged VMs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+
+from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, RemoveDeletedVm
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.pool_files import remove_disk
+from blixard.state.pools.disks import retained_disk
+
+_log = structlog.get_logger(__name__)
+
+CHECK_SECONDS = 30.0
+"""The longest wait before the clock is read again, or a failed step is retried."""
+
+
+class RetentionLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes.
+
+    :param now_ms: returns the earliest time that can be the current time, so that one fast clock
+        does not shorten a retention.
+    """
+
+    def __init__(
+        self,
+        ports: ReconcilePorts,
+        now_ms: Callable[[], int],
+        *,
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._ports = ports
+        self._now_ms = now_ms
+        self._on_failure = on_failure
+        self._changed = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        """Start the loop. The hypervisor backend must be open."""
+        self._tasks = [
+            spawn(work, name="deleted VMs", on_failure=self._on_failure)
+            for work in (self._watch_state(), self._run())
+        ]
+
+    async def close(self) -> None:
+        """Stop between steps. The daemon's next start continues."""
+        await cancel_all(*self._tasks)
+
+    async def _watch_state(self) -> None:
+        async for _ in self._ports.watch(lambda: (self._ports.state().deleted_vms,)):
+            self._changed.set()
+
+    async def _run(self) -> None:
+        while True:
+            self._changed.clear()
+            waits = [
+                await self._reconcile(deleted)
+                for deleted in self._ports.state().deleted_vms.values()
+                if deleted.vm.node == self._ports.node
+            ]
+            await wait_for_event(self._changed, min(waits, default=None))
+
+    async def _reconcile(self, deleted: DeletedVmRecord) -> float:
+        """Take the step that is due, and return the seconds until the next check."""
+        vm = deleted.vm
+        try:
+            if deleted.purging:
+                await self._remove(deleted)
+            elif (remaining_ms := deleted.expires_at_ms - self._now_ms()) > 0:
+                return min(remaining_ms / 1000, CHECK_SECONDS)
+            else:
+                await self._ports.propose(
+                    PurgeDeletedVm(uuid=vm.uuid, expect_revision=vm.revision, expired=True)
+                )
+        except BlixardError as error:
+            _log.warning("failed to purge a deleted VM, retrying", vm=vm.name, error=str(error))
+        return CHECK_SECONDS
+
+    async def _remove(self, deleted: DeletedVmRecord) -> None:
+        ports, vm = self._ports, deleted.vm
+        async with ports.vm_locks.lock(vm.uuid):
+            # Catch up with the log: after a finished purge, a restore can have reused the UUID.
+            await ports.read_index()
+            if ports.state().deleted_vms.get(vm.uuid) != deleted:
+                return
+            await ports.backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))
+            if vm.root_location:
+                await remove_disk(ports, retained_disk(deleted))
+            await ports.propose(RemoveDeletedVm(uuid=vm.uuid))

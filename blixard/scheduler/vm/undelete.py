@@ -1,0 +1,171 @@
+"""Plans how a deleted VM returns to a cluster that has changed since the deletion. Pure."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.ha import HaMode
+from blixard.model.replicated.deleted_vms import DeletedVmRecord, UndeleteVm
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import DiskSpec, NicSpec
+from blixard.scheduler.placement import filters as placement
+from blixard.scheduler.vm import addresses, nics
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason
+from blixard.state.network.usage import networks_on
+from blixard.state.pools.disks import is_shared, volume_disk
+from blixard.state.vm.forwards import forwarded_ports
+from blixard.state.vm.volumes import is_reachable_from
+
+
+def plan_undelete(
+    state: ClusterState, deleted: DeletedVmRecord, *, new_name: str, without_nics: bool
+) -> tuple[UndeleteVm, tuple[str, ...]]:
+    """Return the command, and a warning for everything that the VM does not get back.
+
+    :raises BlixardError: if the VM cannot be undeleted now.
+    """
+    vm, name = deleted.vm, new_name or deleted.vm.name
+    _check_retained(deleted)
+    if state.vm(name) is not None:
+        message = f"VM {name} already exists: choose a new name, or rename or delete that VM"
+        raise BlixardError(
+            Code.ALREADY_EXISTS, message, field="new_name", reason=Reason.NAME_IN_USE
+        )
+    groups = tuple(
+        group
+        for group in vm.spec.security_groups
+        if group in state.security_groups and state.security_groups[group].tenant == vm.owner
+    )
+    warnings = [
+        f"security group {group} no longer exists"
+        for group in vm.spec.security_groups
+        if group not in groups
+    ]
+    new_nics: tuple[NicSpec, ...] = ()
+    if not without_nics:
+        # Never connect a VM that has lost a group: without any group, its traffic is unfiltered.
+        if missing := [*warnings, *_missing_networks(state, vm)]:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{missing[0]}: create it again, or undelete the VM without network interfaces",
+                field="without_nics",
+            )
+        new_nics = _reclaim_nics(state, vm, name)
+        warnings += _nic_warnings(vm.spec.nics, new_nics)
+    disks: list[DiskSpec] = []
+    for disk in vm.spec.disks:
+        if reason := _volume_blocker(state, deleted, disk.volume):
+            warnings.append(f"volume {disk.volume} is not attached again, because it {reason}")
+        else:
+            disks.append(replace(disk, size_mib=state.volumes[disk.volume].size_mib))
+    warnings += filter(
+        None, (placement.placement_violation(state, vm), unreachable_reason(state, vm.node))
+    )
+    body = UndeleteVm(
+        uuid=vm.uuid,
+        expect_revision=vm.revision,
+        name=name,
+        nics=new_nics,
+        network_config=nics.replace_macs(vm.spec.network_config, vm.spec.nics, new_nics),
+        security_groups=groups,
+        disks=tuple(disks),
+    )
+    return body, tuple(warnings)
+
+
+def check_images(state: ClusterState, vm: VmRecord) -> None:
+    """Check the images of a deleted VM, whose records the removal of a node can have deleted.
+
+    :param state: the complete state, because an image may belong to another tenant by now.
+    """
+    for key, sha256 in vm.images:
+        if key not in state.images:
+            message = f"image {key} no longer exists: import the same file again (sha256 {sha256})"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="name")
+
+
+def _check_retained(deleted: DeletedVmRecord) -> None:
+    name = deleted.vm.name
+    if deleted.purging:
+        message = f"VM {name} is being purged: restore a backup instead"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="name")
+    if deleted.vm.deleting:
+        message = f"VM {name} is being deleted: wait until the deletion has finished"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="name", retry_after=1.0)
+
+
+def _missing_networks(state: ClusterState, vm: VmRecord) -> list[str]:
+    usable = {
+        name
+        for name in networks_on(state, state.nodes[vm.node])
+        if name not in state.networks or state.networks[name].spec.admits(vm.owner)
+    }
+    return [
+        f"network {nic.network} is no longer available on node {vm.node}"
+        for nic in vm.spec.nics
+        if nic.network not in usable
+    ]
+
+
+def _reclaim_nics(state: ClusterState, vm: VmRecord, name: str) -> tuple[NicSpec, ...]:
+    """Return the VM's interfaces. MACs and addresses that are taken get replacements."""
+    node, wanted = state.nodes[vm.node], []
+    others = state.vms.values() if forwarded_ports(vm.spec.nics) else ()
+    used_ports = {port for other in others for port in forwarded_ports(other.spec.nics)}
+    for nic in vm.spec.nics:
+        address = nic.address
+        try:
+            addresses.assign_addresses(state, node, None, [nic])
+        except BlixardError:
+            address = UNSET
+        forwards = tuple(
+            forward for forward in nic.forwards or () if forward.host_port not in used_ports
+        )
+        mac = "" if nic.mac in state.macs else nic.mac
+        wanted.append(replace(nic, mac=mac, address=address, forwards=forwards or UNSET))
+    with_macs = nics.assign_macs(state, name, wanted, ())
+    nics.check_nics(state, node, None, with_macs)
+    return addresses.assign_addresses(state, node, None, with_macs)
+
+
+def _nic_warnings(old_nics: tuple[NicSpec, ...], new_nics: tuple[NicSpec, ...]) -> list[str]:
+    warnings = [
+        f"the {kind} {before} is no longer available: the VM gets {after or 'another one'}"
+        for old, new in zip(old_nics, new_nics, strict=True)
+        for kind, before, after in (
+            ("MAC address", old.mac, new.mac),
+            ("address", old.address, new.address),
+        )
+        if before and before != after
+    ]
+    lost_ports = sorted(forwarded_ports(old_nics) - forwarded_ports(new_nics))
+    return warnings + [f"port {port} is now forwarded to another VM" for port in lost_ports]
+
+
+def _volume_blocker(state: ClusterState, deleted: DeletedVmRecord, name: str) -> str:
+    """Return why a volume cannot be attached again, as the end of a sentence, or ''.
+
+    :raises BlixardError: if the volume can be attached after a wait.
+    """
+    vm, volume = deleted.vm, state.volumes.get(name)
+    if (
+        volume is None
+        or volume.deleting
+        or (volume.uuid, volume.owner) != (deleted.volumes.get(name), vm.owner)
+    ):
+        return "was deleted or transferred to another tenant"
+    if (other := state.vm_by_volume(name)) is not None:
+        return f"is attached to VM {other.name}"
+    if volume.location.target is not None:
+        message = f"volume {name} is moving to another pool: wait until the move is complete"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="name", retry_after=1.0)
+    if not is_reachable_from(state, volume, vm.node):
+        return f"is on node {volume.node}"
+    if vm.spec.protect.copies and any(is_shared(state, pool) for pool in volume_disk(volume).pools):
+        return "is on a shared pool, and the VM has replicas"
+    if vm.spec.ha is HaMode.RESTART and vm.location.is_shared and not volume.location.is_shared:
+        return "is not on a shared pool, which the VM's high availability requires"
+    return ""
