@@ -227,6 +227,7 @@ class NodeRuntime:
             state=state,
             propose=node.propose,
             data_dir=node.data_dir,
+            watch=node.consensus.watch,
             on_check=partial(update_health_gauges, node.metrics),
         )
         self.health_loop = HealthLoop(health_ports, on_failure=on_failure)

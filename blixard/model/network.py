@@ -94,10 +94,14 @@ class NetworkRecord(Value, frozen=True):
 
 
 class Network(Value, frozen=True):
-    """A cluster network as the API shows it. `vms` counts the VMs that the caller can see."""
+    """A cluster network as the API shows it. `vms` counts the VMs that the caller can see.
+
+    :param unavailable: the reason of each node that cannot provide the network, by node.
+    """
 
     spec: NetworkSpec = NetworkSpec()
     kind: NetworkKind = NetworkKind.VXLAN
     vni: int = 0
     vms: int = 0
     revision: int = 0
+    unavailable: dict[str, str] = {}

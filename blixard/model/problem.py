@@ -33,6 +33,7 @@ class ProblemKind(StrEnum):
     NODE_DISK_LOW = "node_disk_low"
     NODE_MEMORY_LOW = "node_memory_low"
     NODE_CORDONED = "node_cordoned"
+    NETWORK_UNAVAILABLE = "network_unavailable"
     POOL_UNAVAILABLE = "pool_unavailable"
     POOL_UNSAFE_FOR_HA = "pool_unsafe_for_ha"
     POOL_SPACE_LOW = "pool_space_low"

@@ -240,10 +240,13 @@ async def security_groups(node: InProcessNode) -> None:
             replace(vm.spec, nics=(nic, replace(nic, mac=f"02{nic.mac[2:]}"))),
         )
     ]
+    vrrp = SecurityRule(protocol="vrrp", group="web", description="keepalived")
+    floating = replace(web, ingress=(vrrp,), allowed_addresses=("10.20.0.100/32",))
     bodies += [
         PutSecurityGroup(spec=web, tenant="default"),
         PutSecurityGroup(spec=web, tenant="other"),
         PutSecurityGroup(spec=replace(web, ingress=()), tenant="default", expect_revision=1),
+        PutSecurityGroup(spec=floating, tenant="default", expect_revision=2),
         DropSecurityGroup(name="web", tenant="default"),
         DropSecurityGroup(name="theirs", tenant="default"),
         DropSecurityGroup(name="theirs", tenant="other"),

@@ -80,15 +80,18 @@ def test_dialogs_trim_text_and_accept_lists(ui: Ui, cluster: WebCluster, tmp_pat
     page = ui.open("/security-groups")
     press(page, "Create")
     dialog = change(page, "security-group.set")
-    for _ in range(2):
+    for _ in range(3):
         press(page, "Add ingress rule")
-    ports = {"spec.ingress[0].ports": "22 ", "spec.ingress[1].ports": "80,443"}
+    dialog.locator("[name='spec.ingress[2].protocol']").select_option(label="Other")
+    dialog.get_by_label("Protocol number").fill("115")
+    ports = {"spec.ingress[0].ports": "22 ", "spec.ingress[1].ports": "80,https"}
     fill(dialog, **{"spec.name": "typed "}, **ports)
     second = dialog.get_by_role("group", name="ingress rule 2")
     expect(second).to_have_css("border-top-width", "1px")
     confirm(dialog)
     rules = row(page, "Security groups", "typed").get_by_text("tcp")
     expect(rules).to_have_text(["tcp 22", "tcp 80", "tcp 443"])
+    expect(row(page, "Security groups", "typed")).to_contain_text("protocol 115")
     cluster.client.delete_security_group("typed")
 
     navigate(page, "/pools")

@@ -224,6 +224,7 @@ def _details(network: Network) -> str:
         ("kind", network.kind.value),
         ("tenant", spec.tenant or "all"),
         ("nodes", ", ".join(spec.nodes) or "all"),
+        *(("unavailable", f"{node}: {why}") for node, why in sorted(network.unavailable.items())),
         ("bridge", spec.bridge),
         ("VLAN", spec.vlan),
         ("trunk", spec.trunk),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable
 from typing import Annotated, Any
 
 import typer
+from msgspec import UNSET
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
@@ -15,8 +17,9 @@ from blixard.model.errors import invalid
 from blixard.model.security_group import SecurityGroup, SecurityGroupSpec, SecurityRule
 from blixard.model.syntax import parse
 
-_NOTATION = "protocol=tcp|udp|icmp|any,ports=PORT[-PORT][,...],address=SUBNET,label=KEY=VALUE"
-_FURTHER_PORTS = re.compile(r"(?:^|,)\s*ports\s*=[^,]*((?:,[0-9\s:-]+)+)(?=,|$)")
+_NOTATION = "protocol=NAME|NUMBER,ports=PORT[-PORT][,...],address=SUBNET,label=KEY=VALUE,group=NAME"
+_FURTHER_PORTS = re.compile(r"(?:^|,)\s*ports\s*=[^,]*((?:,[^,=]+)+)(?=,|$)")
+_QUOTED_DESCRIPTION = re.compile(r'(?:^|,)\s*description\s*=\s*("(?:[^"\\]|\\.)*")\s*(?=,|$)')
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the security group.")]
 Description = Annotated[
@@ -27,8 +30,9 @@ Ingress = Annotated[
     typer.Option(
         "--ingress",
         metavar="RULE",
-        help="Allow incoming connections. A rule has one or more of protocol=, ports=, address= "
-        "and label=, separated by commas. Repeat the option for each rule; '' for no rules.",
+        help="Allow incoming connections. A rule has one or more of protocol=, ports=, address=, "
+        "label= and group=, and optionally description=, separated by commas. Repeat the option "
+        "for each rule; '' for no rules.",
     ),
 ]
 Egress = Annotated[
@@ -40,6 +44,15 @@ Egress = Annotated[
         "rules, which restricts nothing.",
     ),
 ]
+AllowedAddresses = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--allowed-address",
+        metavar="ADDRESS",
+        help="Let the group's VMs also use this IPv4 address or subnet, such as a floating "
+        "address. Repeat the option for each address; '' for none.",
+    ),
+]
 
 
 @command("security-group create")
@@ -48,6 +61,7 @@ async def create(
     name: Name,
     ingress: Ingress = None,
     egress: Egress = None,
+    allowed_address: AllowedAddresses = None,
     description: Description = None,
     tenant: Annotated[
         str, typer.Option("--tenant", metavar="TENANT", help="Create the group for this tenant.")
@@ -59,7 +73,7 @@ async def create(
         blixard security-group create web --ingress protocol=tcp,ports=443
         blixard security-group create db --ingress label=role=web
     """
-    spec = SecurityGroupSpec(name=name, **_given(ingress, egress, description))
+    spec = SecurityGroupSpec(name=name, **_given(ingress, egress, allowed_address, description))
     reply = await session.client.set_security_group(spec, tenant=tenant, create_only=True)
     session.show_result(reply.group or {}, f"{name} is created")
 
@@ -70,6 +84,7 @@ async def update(
     name: Name,
     ingress: Ingress = None,
     egress: Egress = None,
+    allowed_address: AllowedAddresses = None,
     description: Description = None,
 ) -> None:
     """Change a security group.
@@ -80,7 +95,7 @@ async def update(
     Examples:
         blixard security-group update web --ingress address=10.0.0.0/8
     """
-    given = _given(ingress, egress, description)
+    given = _given(ingress, egress, allowed_address, description)
     if not given:
         raise invalid("", "nothing to change: give at least one option")
     await session.client.security_group(name)  # a misspelled name must not create a group
@@ -129,28 +144,44 @@ async def list_(
 
 
 def _given(
-    ingress: list[str] | None, egress: list[str] | None, description: str | None
+    ingress: list[str] | None,
+    egress: list[str] | None,
+    addresses: list[str] | None,
+    description: str | None,
 ) -> dict[str, Any]:
     given: dict[str, Any] = {} if description is None else {"description": description}
     for field, texts in (("ingress", ingress), ("egress", egress)):
         if texts:
             given[field] = tuple(_parse_rule(text, f"--{field}") for text in texts if text)
+    if addresses:
+        given["allowed_addresses"] = tuple(filter(None, addresses))
     return given
 
 
 def _parse_rule(text: str, option: str) -> SecurityRule:
-    further = _FURTHER_PORTS.search(text)
     try:
-        fields = parse.pairs(text[: further.start(1)] + text[further.end(1) :] if further else text)
-    except parse.SpellingError as error:
+        fields = _rule_fields(text)
+    except (parse.SpellingError, json.JSONDecodeError) as error:
         raise typer.BadParameter(f"{error}: use {_NOTATION}", param_hint=option) from error
+    description = fields.pop("description", "")
     # Reject an empty value, which may come from an unset shell variable. Such a value would
     # silently match everything.
     if not (fields and all(fields.values())) or fields.keys() - set(SecurityRule.__struct_fields__):
         raise typer.BadParameter(f"{text!r}: use one or more of {_NOTATION}", param_hint=option)
+    return SecurityRule(**fields, description=description or UNSET)
+
+
+def _rule_fields(text: str) -> dict[str, str]:
+    """Split a rule at its commas, except those in a quoted description or in a list of ports."""
+    if quoted := _QUOTED_DESCRIPTION.search(text):
+        text = text[: quoted.start(1)] + text[quoted.end(1) :]
+    further = _FURTHER_PORTS.search(text)
+    fields = parse.pairs(text[: further.start(1)] + text[further.end(1) :] if further else text)
     if further:
         fields["ports"] += further[1]
-    return SecurityRule(**fields)
+    if quoted:
+        fields["description"] = json.loads(quoted[1])
+    return fields
 
 
 def _table(groups: Iterable[SecurityGroup]) -> str:
@@ -171,4 +202,5 @@ def _details(group: SecurityGroup) -> str:
     rows = [("name", spec.name), ("tenant", group.tenant), ("description", spec.description)]
     rows += [("ingress", rule.text) for rule in spec.ingress] or [("ingress", "no rules")]
     rows += [("egress", rule.text) for rule in spec.egress] or [("egress", "not restricted")]
+    rows.append(("allowed addresses", ", ".join(spec.allowed_addresses or ())))
     return pairs([(label, value) for label, value in (*rows, ("VMs", str(group.vms))) if value])

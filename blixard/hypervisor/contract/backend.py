@@ -408,6 +408,9 @@ class Backend(
             the key is that network's name.
         """
 
+    async def unavailable_networks(self) -> dict[str, str]:
+        """Return ``CAUSE: REMEDY`` for each configured or cluster network that cannot work here."""
+
     def set_fenced(self, uuids: frozenset[str]) -> None:
         """Set the guests that the guard (the self-fencing service) has frozen.
 

@@ -118,9 +118,13 @@ class FakeDomains:
         )
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
-        bridges = {name: self._networks.host_bridge(name) for name in names}
+        problems = await self.unavailable_networks()
+        return {name: problems[name] for name in names if name in problems}
+
+    async def unavailable_networks(self) -> dict[str, str]:
+        bridges = {name: self._networks.host_bridge(name) for name in self._networks.names}
         return {
-            name: f"the bridge {bridge!r} of network {name!r} does not exist on this host"
+            name: f"the host has no bridge {bridge}: create the bridge"
             for name, bridge in bridges.items()
             if bridge and not self.faults.has_bridge(bridge)
         }

@@ -180,6 +180,7 @@ class LibvirtBackend:
         self.facts = host.facts
         self.set_dns_names = host.set_dns_names
         self.sync_networks = host.sync_networks
+        self.unavailable_networks = host.unavailable_networks
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign
         self.read_tpm_state = adoption.read_tpm_state

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Accelerator, HostFacts
 from blixard.hypervisor.host.check import check_dns_names
 from blixard.hypervisor.libvirt.client import LibvirtClient
@@ -15,6 +16,7 @@ from blixard.hypervisor.libvirt.host import host_cpu
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
+from blixard.hypervisor.networks.availability import unavailable_networks
 from blixard.hypervisor.networks.table import NetworkTable
 
 
@@ -48,6 +50,9 @@ class HostCalls:
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         sync = partial(cluster.sync, names=names, table=self.networks, owner=self.client.owner)
         return await self.client.guest_pool.call("update the cluster networks", sync)
+
+    async def unavailable_networks(self) -> dict[str, str]:
+        return await in_thread(partial(unavailable_networks, self.networks))
 
     async def set_dns_names(self, names: Mapping[str, str]) -> None:
         check_dns_names(names)

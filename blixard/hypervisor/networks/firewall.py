@@ -7,14 +7,9 @@ of accepting frames from any sender.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
-import socket
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Collection
 from ipaddress import IPv4Address, IPv6Address
-
-import structlog
 
 from blixard.hypervisor.networks.packet_filters import TRUSTED_MARK
 from blixard.hypervisor.networks.tools import run
@@ -29,9 +24,6 @@ These privileged ports keep guests from forging VXLAN packets. Guests on the net
 ``nat`` send with their host's address, but never from these ports: QEMU may not bind them, and
 libvirt's NAT uses only source ports from 1024 upwards.
 """
-_NETLINK_NETFILTER, _NFTABLES_GROUP = 12, 1 << 6  # NFNLGRP_NFTABLES is group 7
-
-_log = structlog.get_logger(__name__)
 
 
 def ensure_table(
@@ -85,31 +77,3 @@ def ensure_table(
 def remove_table() -> None:
     """Remove the table, if the table exists. This call blocks."""
     run("nft", "delete", "table", "inet", TABLE, check=False)
-
-
-@contextmanager
-def watch_ruleset(on_change: Callable[[], None]) -> Iterator[None]:
-    """Call `on_change` on the running event loop after any change to the nftables ruleset."""
-
-    def drain() -> None:
-        with suppress(OSError):  # no more events, or so many that the kernel dropped some
-            while events.recv(1):
-                pass
-        on_change()
-
-    kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
-    try:
-        events = socket.socket(socket.AF_NETLINK, kind, _NETLINK_NETFILTER)
-    except OSError as error:
-        _log.warning("cannot watch the host's firewall", error=str(error))
-        yield
-        return
-    with events:
-        with suppress(PermissionError):  # a daemon without CAP_NET_ADMIN has no table to restore
-            events.bind((0, _NFTABLES_GROUP))
-        loop = asyncio.get_running_loop()
-        loop.add_reader(events, drain)
-        try:
-            yield
-        finally:
-            loop.remove_reader(events)

@@ -95,7 +95,8 @@ def connect_vxlan(record: NetworkRecord, own: Address | None, peers: Collection[
     alias, link = f"{_alias(record)} from {local}", _link(device)
     if (link.get("ifalias"), link.get("master")) != (alias, bridge) or "UP" not in link["flags"]:
         for uplink in uplinks:
-            _check_mtu(record.spec.mtu, version, uplink)
+            if problem := mtu_problem(record.spec.mtu, version, uplink):
+                raise BlixardError(Code.FAILED_PRECONDITION, problem)
         _delete(device)
         run(
             *("ip", "link", "add", "name", device, "mtu", str(record.spec.mtu), "type", "vxlan"),
@@ -159,18 +160,35 @@ def disconnect(number: int) -> None:
     _delete(f"bxu{number}")
 
 
-def _host_bridge(spec: NetworkSpec) -> dict[str, Any]:
-    link = _link(spec.bridge)
+def bridge_problem(spec: NetworkSpec, link: dict[str, Any]) -> str:
+    """Return why the device `link` cannot be the host's bridge of a network, or ''."""
     if link.get("linkinfo", {}).get("info_kind") != "bridge":
         problem = f"{'is not a bridge' if link else 'does not exist'}: create the bridge"
     elif spec.trunk and not _is_vlan_aware(link):
         problem = "does not filter VLANs, which a trunk requires: make the bridge VLAN-aware"
     else:
-        return link
-    raise BlixardError(
-        Code.FAILED_PRECONDITION,
-        f"{spec.bridge} {problem}, or limit the network to other nodes",
+        return ""
+    return f"{spec.bridge} {problem}"
+
+
+def mtu_problem(mtu: int, ip_version: int, uplink: dict[str, Any]) -> str:
+    """Return why the packets of a VXLAN network do not fit through `uplink`, or ''."""
+    overhead = VXLAN_OVERHEAD[ip_version]
+    if mtu + overhead <= uplink["mtu"]:
+        return ""
+    return (
+        f"an MTU of {mtu} does not fit through {uplink['ifname']}, whose MTU is {uplink['mtu']}: "
+        f"raise the MTU of {uplink['ifname']} to {mtu + overhead}, or use a network with an MTU of "
+        f"at most {uplink['mtu'] - overhead}"
     )
+
+
+def _host_bridge(spec: NetworkSpec) -> dict[str, Any]:
+    link = _link(spec.bridge)
+    if problem := bridge_problem(spec, link):
+        message = f"{problem}, or limit the network to other nodes"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return link
 
 
 def _is_vlan_aware(bridge: dict[str, Any]) -> bool:
@@ -197,15 +215,6 @@ def _set_port_vlans(port: str, spec: NetworkSpec) -> None:
     if untagged in missing:
         commands.append(f"vlan add dev {port} vid {untagged} pvid untagged")
     run_batch("bridge", commands)
-
-
-def _check_mtu(mtu: int, ip_version: int, uplink: dict[str, Any]) -> None:
-    if mtu > (largest := uplink["mtu"] - VXLAN_OVERHEAD[ip_version]):
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"an MTU of {mtu} does not fit through {uplink['ifname']}, whose MTU is "
-            f"{uplink['mtu']}: use a network with an MTU of at most {largest}",
-        )
 
 
 def _alias(record: NetworkRecord) -> str:

@@ -33,15 +33,15 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
     :param nics: the filtered interfaces on all nodes, by MAC address. The interfaces of other
         nodes' VMs are included, because a guest can still run on this host after its VM has failed
         over to another node.
-    :param labelled: for each tenant and label that a rule names, the MAC addresses of that tenant's
-        VMs with that label.
+    :param selected: for each tenant and `SecurityRule.selector`, the MAC addresses of that tenant's
+        VMs with that label or in that group.
     :param filtered_vms: the UUIDs of the VMs that are in groups.
     :param local_vms: those of `filtered_vms` that are on this node or are migrating to it.
     """
 
     nics: Mapping[str, FilteredNic] = {}
     groups: Mapping[str, SecurityGroupRecord] = {}
-    labelled: Mapping[tuple[str, str], tuple[str, ...]] = {}
+    selected: Mapping[tuple[str, str], tuple[str, ...]] = {}
     filtered_vms: frozenset[str] = frozenset()
     local_vms: frozenset[str] = frozenset()
 
@@ -88,6 +88,10 @@ class Enforcer:
         :raises BlixardError: if the filters cannot be loaded.
         """
         return 0
+
+    def recheck_seconds(self) -> float | None:
+        """Return how soon `sync` must run again even without a change; None if it need not."""
+        return None
 
     def watch(self, on_change: Callable[[], None]) -> AbstractContextManager[object]:
         """Call `on_change` on the running event loop after the host's devices or rules change."""

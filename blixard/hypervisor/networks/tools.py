@@ -14,16 +14,22 @@ TIMEOUT_SECONDS = 30.0
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def run(tool: str, *arguments: str, stdin: str = "", check: bool = True) -> str:
-    """Run a tool and return its output. Without `check`, a tool that fails returns ''.
-
-    :raises BlixardError: FAILED_PRECONDITION if the tool is missing or fails.
-    """
+def find_program(tool: str) -> str:
+    """Return the path of a tool, or raise FAILED_PRECONDITION."""
     program = shutil.which(tool, path=_PATH)
     if program is None:
         package = "nftables" if tool == "nft" else "iproute2"
         message = f"the program {tool} is missing: apt-get install {package}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return program
+
+
+def run(tool: str, *arguments: str, stdin: str = "", check: bool = True) -> str:
+    """Run a tool and return its output. Without `check`, a tool that fails returns ''.
+
+    :raises BlixardError: FAILED_PRECONDITION if the tool is missing or fails.
+    """
+    program = find_program(tool)
     try:
         result = subprocess.run(
             (program, *arguments),

@@ -7,10 +7,8 @@ regardless of how its device was created.
 
 from __future__ import annotations
 
-import asyncio
 import math
 import re
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -19,23 +17,29 @@ from contextlib import contextmanager, suppress
 import structlog
 
 from blixard.hypervisor.host.files import write_private
-from blixard.hypervisor.networks.firewall import watch_ruleset
+from blixard.hypervisor.networks.events import watch_links, watch_ruleset
 from blixard.hypervisor.networks.security_policy import Enforcer, FilteredNic, Policy
 from blixard.hypervisor.networks.tools import run
 from blixard.hypervisor.security_groups.ruleset import TABLE, Ports, Ruleset, guard_script
 from blixard.hypervisor.security_groups.session import NftSession
-from blixard.hypervisor.security_groups.taps import Tap, list_taps, update_taps
+from blixard.hypervisor.security_groups.taps import (
+    Tap,
+    identify_taps,
+    list_taps,
+    mac_suffix,
+    update_taps,
+)
 from blixard.model.errors import BlixardError
 
 _log = structlog.get_logger(__name__)
 
 RESUME_SECONDS = 300
-"""How long a guest may continue TCP connections that this host's filters are not tracking.
+"""How long a guest may continue untracked TCP connections on all of its ports.
 
 For example, the guest may have opened the connections before a live migration.
 """
 _OBJECT = re.compile(r"^\t(chain|set|map) (\S+) \{", re.MULTILINE)
-_LINK_EVENTS = 1  # RTMGRP_LINK
+_RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.1, 30.0
 
 
 class NftablesEnforcer(Enforcer):
@@ -47,6 +51,8 @@ class NftablesEnforcer(Enforcer):
         self._may_have_table = True  # an earlier process may have left the table
         self._filtered: Mapping[int, FilteredNic] = {}
         self._resume_until: Mapping[int, float] = {}
+        self._suffixes: dict[int, str] = {}
+        self._unidentified_since: Mapping[int, float] = {}
         self._guard: NftSession | None = None
         self._guard_script = ""
 
@@ -68,6 +74,7 @@ class NftablesEnforcer(Enforcer):
             policy = self.policy()
             orphans = self._disconnect_orphans(taps)
             taps = {index: tap for index, tap in taps.items() if index not in orphans}
+            self._identify(policy, taps)
             filtered, unfiltered, owners = self._classify(policy, taps)
             try:
                 if policy.local_vms or filtered:
@@ -81,6 +88,12 @@ class NftablesEnforcer(Enforcer):
             update_taps(taps, owners, () if self._is_confirmed else disconnected)
             return len(filtered)
 
+    def recheck_seconds(self) -> float | None:
+        if not (self._may_have_table and (times := self._unidentified_since.values())):
+            return None
+        age = time.monotonic() - max(times)
+        return min(max(age / 4, _RECHECK_SECONDS_MIN), _RECHECK_SECONDS_MAX)
+
     def close(self) -> None:
         """Remove the fallback table that blocks guests while the main table is missing.
 
@@ -93,21 +106,18 @@ class NftablesEnforcer(Enforcer):
 
     @contextmanager
     def watch(self, on_change: Callable[[], None]) -> Iterator[None]:
-        def drain() -> None:
-            with suppress(OSError):  # no more events, or so many that the kernel dropped some
-                while events.recv(1):
-                    pass
-            on_change()
+        with watch_links(on_change), watch_ruleset(on_change):
+            yield
 
-        kind, loop = socket.SOCK_RAW | socket.SOCK_NONBLOCK, asyncio.get_running_loop()
-        with socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE) as events:
-            events.bind((0, _LINK_EVENTS))
-            loop.add_reader(events, drain)
-            try:
-                with watch_ruleset(on_change):
-                    yield
-            finally:
-                loop.remove_reader(events)
+    def _identify(self, policy: Policy, taps: Mapping[int, Tap]) -> None:
+        """Find the guest behind each new device."""
+        known = {index: self._suffixes[index] for index in taps.keys() & self._suffixes.keys()}
+        new = {index: tap for index, tap in taps.items() if index not in known}
+        self._suffixes = known | identify_taps(new, set(map(mac_suffix, policy.nics)))
+        waiting, since = taps.keys() - self._suffixes.keys(), self._unidentified_since
+        for index in waiting - since.keys() if policy.local_vms else ():
+            _log.info("blocking a device until libvirt names its guest", device=taps[index].name)
+        self._unidentified_since = {index: since.get(index, time.monotonic()) for index in waiting}
 
     def _disconnect_orphans(self, taps: Mapping[int, Tap]) -> set[int]:
         """Disconnect filtered guests whose VM is not in the cluster state; return their devices.
@@ -134,16 +144,16 @@ class NftablesEnforcer(Enforcer):
         A device that is in neither of the first two results is blocked. An owner is the UUID of the
         VM to which a filtered or blocked device belongs.
         """
-        by_suffix = {mac[2:]: nic for mac, nic in policy.nics.items()}
+        by_suffix = {mac_suffix(mac): nic for mac, nic in policy.nics.items()}
         filtered, unfiltered, owners = {}, [], {}
         for index, tap in sorted(taps.items()):
-            if nic := by_suffix.get(tap.mac[2:]):
+            if nic := by_suffix.get(self._suffixes.get(index, "")):
                 filtered[index], owners[index] = nic, nic.uuid
             elif tap.owner in policy.filtered_vms or (tap.owner and not self._is_confirmed):
                 # Keep the device blocked. Either the guest still holds an interface that was
                 # removed from its VM, or the policy may be outdated.
                 owners[index] = tap.owner
-            else:
+            elif index in self._suffixes:
                 unfiltered.append(index)
         return filtered, unfiltered, owners
 

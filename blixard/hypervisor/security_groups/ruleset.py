@@ -4,90 +4,76 @@ A frame passes these chains, once as ``egress`` from a guest and once as ``ingre
 
 1. The base chain, which selects the ``profile`` chain for the guest's tap device.
 2. The ``profile`` chain, which all VMs with the same groups share. It starts with fixed rules that
-   stop spoofing, and that pass ARP, DHCP and neighbour discovery.
+   stop spoofing, and that pass ARP, DHCP, IGMP and neighbour discovery.
 3. The tenant's ``known`` chain, which accepts the replies of recorded connections.
 4. The ``group`` chains. A matching rule leads to the tenant's ``allow`` chain, which records the
    connection. Only replies skip these chains. Every packet from the side that opened a connection
    must match a rule, so removing a rule ends the connections that the rule allowed.
-
-Connections are recorded in dynamic sets, because not every kernel has conntrack for bridges.
+5. After a migration, the ``replies`` chains, which pass what could be a reply under the rules.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple
 
 from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
+from blixard.hypervisor.security_groups.connections import (
+    EGRESS,
+    IDLE_TIMEOUT,
+    INGRESS,
+    NOT_SYN,
+    Direction,
+    tenant_chains,
+    tenant_sets,
+)
 from blixard.hypervisor.security_groups.taps import TAP_PREFIX
-from blixard.model.security_group import SecurityRule
+from blixard.model.security_group import PROTOCOL_NUMBERS, SecurityRule
 
 TABLE, GUARD_TABLE = "blixard_groups", "blixard_groups_guard"
-CONNECTIONS_MAX = 262_144
-"""The size of each connection set. Each tenant has its own sets, so no tenant starves another."""
 _MARK = 0x20000000
 """The packet mark that the main table sets on the frames that it has processed.
 
 A second table uses the mark to detect that the main table is missing; see `guard_script`.
 """
-_SYN = "tcp flags & (syn | ack) == syn"
-_NOT_SYN = "tcp flags & (syn | ack) == ack"
-_CLOSING = "tcp flags & (fin | rst) != 0"
-_VERSIONS = (("ip", "ipv4_addr"), ("ip6", "ipv6_addr"))
-_PROTOCOLS = {"tcp": "tcp", "udp": "udp", "icmp": "{ icmp, ipv6-icmp }"}
-
-
-class _Direction(NamedTuple):
-    """The nftables expressions for one direction of traffic.
-
-    The expressions select the guest's tap device, the guest (local) and the other side (remote).
-    """
-
-    name: str
-    hook: str
-    device: str
-    local: str
-    remote: str
-
-    def connection(self, ip: str) -> str:
-        """Return the key of a connection, which is the same in both directions."""
-        addresses = f"{ip} {self.local}addr . {ip} {self.remote}addr"
-        ports = f"th {self.local}port . th {self.remote}port"
-        return f"{self.device} . {addresses} . meta l4proto . {ports}"
-
-
-_INGRESS = _Direction("ingress", "postrouting", "oif", "d", "s")
-_EGRESS = _Direction("egress", "prerouting", "iif", "s", "d")
-_DIRECTIONS = (_INGRESS, _EGRESS)
+_PROTOCOLS = {**PROTOCOL_NUMBERS, "icmp": "{ icmp, ipv6-icmp }"}
+_CLIENT_PORTS = "32768-65535"
+"""Covers the ports from which Linux and Windows open connections by default."""
+_DIRECTIONS = (INGRESS, EGRESS)
 
 _LATER_FRAGMENTS = ("ip frag-off & 0x1fff != 0 accept", "frag frag-off != 0 accept")
 _DISCOVERY = "nd-neighbor-solicit, nd-neighbor-advert, mld-listener-report, mld2-listener-report"
+_IGMP = "ip daddr 224.0.0.0/4 ip ttl 1 ip protocol igmp"
 _FIXED_RULES = {
-    _EGRESS: (
+    EGRESS: (
         "iif . ether saddr != @macs drop",
         "ether type 0x8035 accept",  # RARP, with which QEMU announces a migrated guest
         "ether type != { ip, ip6, arp } drop",
         "ether type arp iif . arp saddr ether != @macs drop",
         "arp saddr ip 0.0.0.0 accept",
-        "iif @assigned iif . arp saddr ip != @addresses drop",
+        "iif @assigned iif . arp saddr ip != @addresses jump other_source",
         "ether type arp accept",
         "ip saddr 0.0.0.0 udp sport 68 udp dport 67 accept",
-        "iif @assigned iif . ip saddr != @addresses drop",
+        "iif @assigned iif . ip saddr != @addresses jump other_source",
         *_LATER_FRAGMENTS,
         "udp sport { 67, 547 } drop",  # a DHCP server
         "icmp type redirect drop",
         "icmpv6 type { nd-router-advert, nd-redirect } drop",
         "udp sport . udp dport { 68 . 67, 546 . 547 } accept",
-        f"ip6 hoplimit {{ 1, 255 }} icmpv6 type {{ {_DISCOVERY}, nd-router-solicit }} accept",
+        f"ip6 hoplimit {{ 1, 255 }} icmpv6 type {{ {_DISCOVERY}, nd-router-solicit, "
+        "mld-listener-done } accept",
+        f"{_IGMP} igmp type != membership-query accept",
     ),
-    _INGRESS: (
+    INGRESS: (
         "ether type != { ip, ip6, arp } drop",
         "ether type arp accept",
         *_LATER_FRAGMENTS,
         "udp sport . udp dport { 67 . 68, 547 . 546 } accept",
         f"ip6 hoplimit {{ 1, 255 }} icmpv6 type {{ {_DISCOVERY}, nd-router-advert, "
         "mld-listener-query } accept",
+        f"{_IGMP} accept",
         "icmp type { destination-unreachable, time-exceeded } accept",
         "icmpv6 type { destination-unreachable, time-exceeded, packet-too-big } accept",
     ),
@@ -108,7 +94,7 @@ class Ruleset:
         self._policy = policy
         self._chains: dict[str, list[str]] = {}
         self._hooks: dict[str, str] = {}
-        self._connection_sets: dict[str, str] = {}
+        self._connection_sets = {"resuming_idle": f"type iface_index; timeout {IDLE_TIMEOUT};"}
         self._sets: dict[str, tuple[str, list[str]]] = {}
         self._add_base(ports)
         content = repr((self._chains, self._sets, self._connection_sets))
@@ -120,7 +106,8 @@ class Ruleset:
 
         :param existing: the kind (chain, set or map) and the name of each object in the table.
         :param resuming: for how many seconds each device may continue TCP connections that have no
-            record; 0 for no limit.
+            record; 0 for no limit. These devices also join the set ``resuming_idle``, which
+            outlasts this process.
         """
         timed = [
             f"{i} timeout {seconds}s" if seconds else str(i) for i, seconds in resuming.items()
@@ -140,7 +127,9 @@ class Ruleset:
             lines += [_elements(elements), "}"]
         for name, rules in self._chains.items():
             lines += [f"chain {name} {{", self._hooks.get(name, ""), *rules, "}"]
-        return "\n".join((*lines, "}\n"))
+        lines.append("}")
+        lines += [f"add element {table} resuming_idle {{ {index} }}" for index in resuming]
+        return "\n".join((*lines, ""))
 
     def _add_base(self, ports: Ports) -> None:
         nics = sorted(ports.filtered.items())
@@ -167,21 +156,35 @@ class Ruleset:
             ]
             self._chains[f"{way.name}_fixed"] = list(_FIXED_RULES[way])
         self._chains["egress"].append("counter drop")
+        sources = [f"{index} : goto {self._sources(nic.groups)}" for index, nic in nics]
+        self._sets["allowed_sources"] = ("type iface_index : verdict;", sources)
+        self._chains["other_source"] = ["iif vmap @allowed_sources", "drop"]
 
-    def _profile(self, groups: tuple[str, ...], way: _Direction) -> str:
+    def _sources(self, groups: tuple[str, ...]) -> str:
+        """Add the chain that drops all but the groups' allowed addresses, and return its name."""
+        specs = (self._policy.groups[group].spec for group in groups)
+        subnets = (IPv4Network(text) for spec in specs for text in spec.allowed_addresses or ())
+        allowed = ", ".join(map(str, collapse_addresses(subnets)))
+        fields = ("ip saddr", "arp saddr ip") if allowed else ()
+        name = f"sources_{_digest((allowed,))}"
+        self._chains[name] = [*(f"{field} {{ {allowed} }} return" for field in fields), "drop"]
+        return name
+
+    def _profile(self, groups: tuple[str, ...], way: Direction) -> str:
         """Add the chain for the VMs that have exactly these groups, and return its name."""
         name = f"{way.name}_profile_{_digest(groups)}"
         if name in self._chains:
             return name
         records = [self._policy.groups[group] for group in groups]
         tenant = records[0].tenant
-        self._add_tenant(tenant, way)
+        self._connection_sets.update(tenant_sets(tenant, way))
+        self._chains |= tenant_chains(tenant, way)
         allow, resume = f"{way.name}_allow_{tenant}", f"{way.name}_resume_{tenant}"
-        may_resume = f"{way.device} @resuming {_NOT_SYN}"
+        resumptions = []
         rules = [f"jump {way.name}_fixed", f"jump {way.name}_known_{tenant}"]
         for record in records:
             own, opposite = record.spec.ingress, record.spec.egress
-            if way is _EGRESS:
+            if way is EGRESS:
                 own, opposite = opposite, own
             group = f"{way.name}_group_{record.spec.name}"
             replies = f"{way.name}_replies_{record.spec.name}"
@@ -194,17 +197,22 @@ class Ruleset:
                     for rule in opposite
                     if rule.protocol in {"tcp", "any"}
                 ]
-            rules += [f"jump {group}", f"{may_resume} jump {replies}"]
-        if not any(record.spec.egress for record in records):
-            rules.append(f"goto {allow}" if way is _EGRESS else f"{may_resume} goto {resume}")
+            rules.append(f"jump {group}")
+            resumptions.append(f"jump {replies}")
+        is_open = not any(record.spec.egress for record in records)
+        if is_open and way is INGRESS:
+            resumptions = [f"jump {resume}"]
+        rules += [f"{match} {verdict}" for match in _may_resume(way) for verdict in resumptions]
+        if is_open and way is EGRESS:
+            rules.append(f"goto {allow}")
         self._chains[name] = [*rules, "counter drop"]
         return name
 
-    def _match(self, rule: SecurityRule, tenant: str, way: _Direction, port: str) -> str:
+    def _match(self, rule: SecurityRule, tenant: str, way: Direction, port: str) -> str:
         parts = []
-        if rule.label:
-            name = f"label_{_digest((tenant, rule.label))}"
-            macs = self._policy.labelled.get((tenant, rule.label), ())
+        if rule.selector:
+            name = f"peers_{_digest((tenant, rule.selector))}"
+            macs = self._policy.selected.get((tenant, rule.selector), ())
             self._sets[name] = ("type ether_addr;", list(macs))
             parts.append(f"ether {way.remote}addr @{name}")
         if rule.address:
@@ -212,64 +220,10 @@ class Ruleset:
                 f"{'ip6' if ':' in rule.address else 'ip'} {way.remote}addr {rule.address}"
             )
         if rule.protocol != "any":
-            parts.append(f"meta l4proto {_PROTOCOLS[rule.protocol]}")
+            parts.append(f"meta l4proto {_PROTOCOLS.get(rule.protocol, rule.protocol)}")
         if rule.ports:
             parts.append(f"th {port} {rule.ports}")
         return " ".join(parts)
-
-    def _add_tenant(self, tenant: str, way: _Direction) -> None:
-        """Add the chains that record a tenant's connections, and that accept the replies.
-
-        A connection starts in the set ``recent``, from which it soon expires. A TCP connection
-        moves to ``established`` on a reply with data (PSH), or on the SYN-ACK for a connection that
-        the guest opened. A SYN flood against the guest causes neither. The connection moves back
-        when either side closes it.
-        """
-        known, allow, resume = [f"{_SYN} return"], [], []
-        opposite = _INGRESS if way is _EGRESS else _EGRESS
-        is_real = "tcp flags & psh != 0" if way is _EGRESS else "tcp flags & (syn | psh) != 0"
-        for ip, address in _VERSIONS:
-            key, peer = way.connection(ip), f"{way.device} . {ip} {way.remote}addr"
-            icmp = "icmp" if ip == "ip" else "icmpv6"
-
-            recent, established, pings = self._record_sets(tenant, way, ip, address)
-            keep = f"update {recent} {{ {key} }}"
-            allow += [
-                f"{_CLOSING} {key} {established} delete {established} {{ {key} }}",
-                f"meta l4proto tcp {key} {established} accept",
-                f"meta l4proto {{ tcp, udp }} {keep} accept",
-                f"{icmp} type echo-request update {pings} {{ {peer} }}",
-            ]
-
-            recent, established, pings = self._record_sets(tenant, opposite, ip, address)
-            keep, promote = f"update {recent} {{ {key} }}", f"update {established} {{ {key} }}"
-            known += [
-                f"{_CLOSING} {key} {established} delete {established} {{ {key} }} {keep} accept",
-                f"meta l4proto tcp {key} {established} {promote} accept",
-                f"tcp flags & (fin | rst) == 0 {is_real} {key} {recent} {promote} accept",
-                f"meta l4proto {{ tcp, udp }} {key} {recent} {keep} accept",
-                f"{icmp} type echo-reply {peer} {pings} accept",
-            ]
-            resume.append(keep)
-        self._chains[f"{way.name}_known_{tenant}"] = known
-        # The final "accept" passes an allowed packet even if the connection set is full.
-        self._chains[f"{way.name}_allow_{tenant}"] = [*allow, "accept"]
-        self._chains[f"{way.name}_resume_{tenant}"] = [*resume, "accept"]
-
-    def _record_sets(self, tenant: str, opened: _Direction, ip: str, address: str) -> Iterator[str]:
-        """Add the sets for the connections that were opened in one direction, and yield each."""
-        connection = f"{address} . {address} . inet_proto . inet_service . inet_service"
-        for kind, fields, timeout in (
-            ("recent", connection, "3m"),
-            ("established", connection, "1d"),
-            ("pings", address, "30s"),
-        ):
-            name = f"{opened.name}_{kind}_{ip}_{tenant}"
-            self._connection_sets[name] = (
-                f"type iface_index . {fields}; flags dynamic, timeout; timeout {timeout}; "
-                f"size {CONNECTIONS_MAX};"
-            )
-            yield f"@{name}"
 
 
 def guard_script(unfiltered: Collection[int]) -> str:
@@ -288,11 +242,20 @@ def guard_script(unfiltered: Collection[int]) -> str:
     return "\n".join((*lines, "}\n"))
 
 
-def _hook(way: _Direction, priority: int) -> str:
+def _may_resume(way: Direction) -> Iterator[str]:
+    """Yield the matches for packets that may continue a TCP connection that has no record."""
+    yield f"{way.device} @resuming {NOT_SYN}"
+    # An idle connection can resume for as long as its record would have lasted. That is too long to
+    # expose the ports of the guest's servers.
+    ports = f"tcp dport {_CLIENT_PORTS}" if way is INGRESS else ""
+    yield f"{way.device} @resuming_idle {NOT_SYN} {ports}"
+
+
+def _hook(way: Direction, priority: int) -> str:
     return f"type filter hook {way.hook} priority {priority};"
 
 
-def _skip_unfiltered(way: _Direction) -> Iterator[str]:
+def _skip_unfiltered(way: Direction) -> Iterator[str]:
     yield f'{way.device}name != "{TAP_PREFIX}*" accept'
     yield f"{way.device} @unfiltered accept"
 

@@ -7,11 +7,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
 from typing import Any, NamedTuple
+from xml.etree import ElementTree
 
 from blixard.hypervisor.networks.tools import run
 
 TAP_PREFIX = "vnet"
+STATUS_DIRECTORY = Path("/run/libvirt/qemu")
+"""Holds libvirt's live definition of each guest. Unlike a libvirt call, a read cannot hang."""
+_DEFAULT_MAC_PREFIX = "fe:54:00:"
 _DISCONNECTED = "blixard-disconnected"
 """Marks the alias of a disconnected device, so that a later process can reconnect the device."""
 _OWNER = "blixard-vm="
@@ -31,16 +38,44 @@ class Tap(NamedTuple):
 
 
 def list_taps() -> dict[int, Tap]:
-    """Return the tap devices on bridges, by interface index. The kernel does not reuse an index.
-
-    The listed MAC addresses are final, because libvirt sets a device's address before it adds the
-    device to a bridge.
-    """
+    """Return the tap devices on bridges, by interface index, which the kernel does not reuse."""
     return {
         link["ifindex"]: _read_tap(link)
         for link in json.loads(run("ip", "-json", "link", "show"))
         if link.get("ifname", "").startswith(TAP_PREFIX) and "master" in link
     }
+
+
+def identify_taps(taps: Mapping[int, Tap], expected: Collection[str]) -> dict[int, str]:
+    """Return the `mac_suffix` of each device's guest. A device of an unknown guest is left out.
+
+    udev can replace the address that libvirt has given to a device. The address therefore counts
+    only if it is in QEMU's default range, or has one of the `expected` suffixes. Other devices are
+    looked up in libvirt's live definitions, which libvirt writes shortly after creating a device.
+    """
+    suffixes, recorded_macs = {}, cache(_recorded_macs)
+    for index, tap in taps.items():
+        is_original = tap.mac.startswith(_DEFAULT_MAC_PREFIX) or mac_suffix(tap.mac) in expected
+        if mac := tap.mac if is_original else recorded_macs().get(tap.name):
+            suffixes[index] = mac_suffix(mac)
+    return suffixes
+
+
+def mac_suffix(mac: str) -> str:
+    """Return the part of a MAC address that a guest and its tap device share."""
+    return mac[2:]
+
+
+def _recorded_macs() -> dict[str, str]:
+    """Return the MAC address of each running guest's interfaces, by tap device."""
+    macs = {}
+    for path in STATUS_DIRECTORY.glob("*.xml"):
+        with suppress(OSError, ElementTree.ParseError):  # the guest has stopped meanwhile
+            status = ElementTree.parse(path)  # noqa: S314 - only libvirt writes these files
+            for nic in status.iterfind("domain/devices/interface[target][mac]"):
+                device, mac = nic.findall("target")[0], nic.findall("mac")[0]
+                macs[device.get("dev", "")] = mac.get("address", "")
+    return macs
 
 
 def update_taps(

@@ -192,6 +192,8 @@ VOLUME_BUS_LEVEL = 19
 """Feature level from which a volume can be on another bus than the root disk."""
 POOL_FENCING_LEVEL = 19
 """Feature level from which nodes report whether a shared pool is safe for automatic failover."""
+EXTENDED_RULES_LEVEL = 19
+"""Feature level that adds allowed addresses, and further rule fields, to security groups."""
 NODE_HEALTH_LEVEL = 19
 """Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
 SNAPSHOT_DISKS_LEVEL = 19

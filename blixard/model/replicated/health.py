@@ -13,11 +13,13 @@ class NodeHealth(Value, frozen=True):
     :param hypervisor: why the hypervisor cannot be used, or ''.
     :param data_disk: why the file system of the data directory cannot be written, or ''.
     :param disk_errors: the sorted UUIDs of the VMs whose guests are paused by a disk error.
+    :param networks: ``CAUSE: REMEDY`` for each network that the host cannot provide, by name.
     """
 
     hypervisor: str = ""
     data_disk: str = ""
     disk_errors: tuple[str, ...] = ()
+    networks: dict[str, str] = {}
 
     @property
     def can_start_vms(self) -> bool:

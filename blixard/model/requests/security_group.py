@@ -37,6 +37,7 @@ class SecurityGroupReply(Value, frozen=True):
     changed: bool = False
     before: str = ""
     after: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 class ListSecurityGroupsRequest(Value, frozen=True):

@@ -1,4 +1,4 @@
-"""Checks this node's hypervisor and data disk, and reports each change to the cluster.
+"""Checks this node's hypervisor, data disk and networks, and reports each change to the cluster.
 
 The loop starts before the daemon has connected to the hypervisor, so that a hypervisor that never
 comes up is reported too. Storage pools are checked by `blixard.reconcile.host.pool_loop`.
@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -16,20 +17,23 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.backend import Backend
+from blixard.hypervisor.networks.events import watch_links
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
 from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
+from blixard.state.network.usage import networks_on
 from blixard.state.nodes.health import health_of
 
 _log = structlog.get_logger(__name__)
 
 INTERVAL_SECONDS = 5.0
+NETWORK_INTERVAL_SECONDS = 10.0
 PROBE_SECONDS = 5.0
 FAILED_PROBES_MAX = 3
 """The hypervisor is unhealthy after this many failed probes in a row.
@@ -73,6 +77,7 @@ class HealthPorts:
 
     node: str
     state: Callable[[], ClusterState]
+    watch: Callable[[], AsyncIterator[object]]
     propose: Callable[[Body], Awaitable[Outcome]]
     data_dir: Path
     on_check: Callable[[NodeHealth], None]
@@ -84,7 +89,9 @@ class HealthLoop:
     def __init__(self, ports: HealthPorts, *, on_failure: Callable[[BaseException], None]) -> None:
         self._ports = ports
         self._on_failure = on_failure
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self._networks_changed = asyncio.Event()
+        self._networks: dict[str, str] | None = None
         self._wakeup = asyncio.Event()
         self._backend: Backend | None = None
         self._disk_errors: Callable[[], tuple[str, ...]] = tuple
@@ -92,11 +99,12 @@ class HealthLoop:
 
     def start(self) -> None:
         """Start the loop. The node must have the cluster state."""
-        self._task = spawn(self._run(), name="health", on_failure=self._on_failure)
+        for work in (self._run(), self._watch_networks(), self._check_networks()):
+            self._tasks.append(spawn(work, name="health", on_failure=self._on_failure))
 
     async def close(self) -> None:
         """Stop the loop."""
-        await cancel_and_wait(self._task)
+        await cancel_all(*self._tasks)
 
     def attach(self, backend: Backend, disk_errors: Callable[[], tuple[str, ...]]) -> None:
         """Probe an open backend from now on.
@@ -104,6 +112,7 @@ class HealthLoop:
         :param disk_errors: returns the value for `NodeHealth.disk_errors`.
         """
         self._backend, self._disk_errors = backend, disk_errors
+        self._networks_changed.set()
         self._wakeup.set()
 
     async def _run(self) -> None:
@@ -117,6 +126,30 @@ class HealthLoop:
             except BlixardError as error:
                 _log.info("failed to report the node's health", error=str(error))
 
+    async def _watch_networks(self) -> None:
+        """Check a new network at once, because its first VM is often created right afterwards."""
+        seen = self._ports.state().networks
+        async for _ in self._ports.watch():
+            if (networks := self._ports.state().networks) is not seen:
+                seen = networks
+                if self._networks:
+                    self._wakeup.set()  # an unavailable network may now be offered here
+                self._networks_changed.set()
+
+    async def _check_networks(self) -> None:
+        """Check the networks in a separate task, because the check can wait for DNS."""
+        changed = self._networks_changed
+        while True:
+            # Notice a repair at once, because an outdated report makes the cluster refuse VMs.
+            with watch_links(changed.set) if self._networks else nullcontext():
+                changed.clear()
+                found = await self._backend.unavailable_networks() if self._backend else None
+                if found == self._networks:
+                    await wait_for_event(changed, NETWORK_INTERVAL_SECONDS)
+                else:
+                    self._networks = found
+                    self._wakeup.set()
+
     async def _check(self) -> NodeHealth:
         ports = self._ports
         recorded = health_of(ports.state(), ports.node)
@@ -128,7 +161,15 @@ class HealthLoop:
             hypervisor=HYPERVISOR_DOWN if is_down else "",
             data_disk=await in_thread(check_disk),
             disk_errors=self._disk_errors(),
+            networks=recorded.networks if self._networks is None else self._offered(self._networks),
         )
+
+    def _offered(self, problems: dict[str, str]) -> dict[str, str]:
+        """Leave out the networks that are limited to other nodes."""
+        state = self._ports.state()
+        record = state.nodes.get(self._ports.node)
+        offered = networks_on(state, record) if record and problems else ()
+        return {name: problem for name, problem in problems.items() if name in offered}
 
     async def _probe_hypervisor(self) -> bool:
         if self._backend is None:
@@ -150,5 +191,6 @@ class HealthLoop:
                 hypervisor=health.hypervisor or "ok",
                 data_disk=health.data_disk or "ok",
                 guests_with_disk_errors=len(health.disk_errors),
+                unavailable_networks=health.networks,
             )
             await self._ports.propose(ReportHealth(health=health))

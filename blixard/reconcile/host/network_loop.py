@@ -16,7 +16,7 @@ import structlog
 
 from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
-from blixard.hypervisor.networks.firewall import watch_ruleset
+from blixard.hypervisor.networks.events import watch_ruleset
 from blixard.hypervisor.networks.table import ClusterNetworks
 from blixard.model.errors import BlixardError
 from blixard.reconcile.host.cluster_networks import ClusterNetworkView, changed_networks

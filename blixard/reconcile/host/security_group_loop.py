@@ -97,7 +97,8 @@ class SecurityGroupLoop:
         problem = ""
         self._wakeup.set()
         while True:
-            await wait_for_event(self._wakeup, RETRY_SECONDS if problem else None)
+            timeout = RETRY_SECONDS if problem else self._enforcer.recheck_seconds()
+            await wait_for_event(self._wakeup, timeout)
             self._wakeup.clear()
             try:
                 self._on_filtered(await in_thread(self._enforcer.sync))

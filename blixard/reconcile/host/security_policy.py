@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.model.replicated.records import VmRecord
+from blixard.model.security_group import selectors_of
 from blixard.state.cluster import ClusterState
 
 
@@ -15,7 +16,7 @@ class _Member(NamedTuple):
     """The parts of a VM that concern security groups."""
 
     tenant: str
-    labels: tuple[str, ...]
+    selectors: tuple[str, ...]
     macs: tuple[str, ...]
     nics: tuple[FilteredNic, ...]
     has_groups: bool
@@ -71,7 +72,7 @@ class PolicyView:
         )
         return _Member(
             tenant=vm.owner,
-            labels=tuple(map("=".join, vm.spec.labels.items())),
+            selectors=selectors_of(vm.spec.labels, groups),
             macs=tuple(nic.mac for nic in vm.spec.nics),
             nics=tuple(nics) if groups else (),
             has_groups=bool(groups),
@@ -79,21 +80,21 @@ class PolicyView:
         )
 
     def _build(self, state: ClusterState) -> Policy:
-        labelled: dict[tuple[str, str], list[str]] = {
-            (group.tenant, rule.label): []
+        selected: dict[tuple[str, str], list[str]] = {
+            (group.tenant, rule.selector): []
             for group in state.security_groups.values()
             for rule in (*group.spec.ingress, *group.spec.egress)
-            if rule.label
+            if rule.selector
         }
         members = self._members
         for member in members.values():
-            for label in member.labels:
-                labelled.get((member.tenant, label), []).extend(member.macs)
+            for selector in member.selectors:
+                selected.get((member.tenant, selector), []).extend(member.macs)
         filtered = frozenset(uuid for uuid, member in members.items() if member.has_groups)
         return Policy(
             nics={nic.mac: nic for member in members.values() for nic in member.nics},
             groups=dict(state.security_groups.items()),
-            labelled={key: tuple(sorted(set(macs))) for key, macs in labelled.items()},
+            selected={key: tuple(sorted(set(macs))) for key, macs in selected.items()},
             filtered_vms=filtered,
             local_vms=frozenset(uuid for uuid in filtered if members[uuid].is_local),
         )

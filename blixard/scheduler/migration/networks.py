@@ -17,7 +17,12 @@ from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses
 from blixard.state.liveness import unreachable_since
-from blixard.state.network.usage import have_direct_path, networks_on, path_blocker
+from blixard.state.network.usage import (
+    have_direct_path,
+    networks_on,
+    path_blocker,
+    unavailable_reason,
+)
 from blixard.state.vm.addresses import is_free_on
 
 
@@ -68,6 +73,8 @@ def check_networks(
         for refusal in candidates
         if refusal is not None and (is_running or not refusal.forcible)
     )
+    if reason := unavailable_reason(state, target.name, nics):
+        refusals += (NetworkRefusal(message=reason, forcible=True),)
     missing_paths = (path_blocker(state, nic.network, target.name, record.uuid) for nic in nics)
     notes = (
         *filter(None, missing_paths),

@@ -198,7 +198,7 @@ def failover_objections(
         state, new_vm, state.nodes[vm.node], target, is_running=False, is_failover=True
     )
     for refusal in verdict.refusals:
-        yield Objection(refusal.message, "node")
+        yield Objection(refusal.message, "node", is_hard=not refusal.forcible)
     if new_vm.spec.most_memory_mib > target.memory_mib:
         needs = f"VM {vm.name} needs {new_vm.spec.most_memory_mib} MiB of memory"
         yield Objection(f"{needs}, and node {target.name} has {target.memory_mib} MiB", "node")

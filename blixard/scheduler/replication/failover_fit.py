@@ -8,6 +8,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.failover import vms_left_on
 from blixard.state.ha import reservation
 from blixard.state.indexes import node_load
+from blixard.state.network.usage import unavailable_reason
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
 
@@ -20,7 +21,7 @@ def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> boo
     if vm.spec.ha is not HaMode.RESTART:
         return False
     return (
-        bool(unhealthy_reason(state, node))
+        bool(unhealthy_reason(state, node) or unavailable_reason(state, node, vm.spec.nics))
         or _lacks_capacity(state, vm, node)
         or bool(affinity.affinity_blocker(state, vm, node, vms_left_on(state, vm.node)))
         or _splits_group(state, vm, node)

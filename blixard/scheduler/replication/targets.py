@@ -25,7 +25,7 @@ from blixard.scheduler.replication.failover_fit import is_poor_failover_target
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
-from blixard.state.network.usage import networks_on
+from blixard.state.network.usage import networks_on, unavailable_reason
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import capacity
 from blixard.state.pools.disks import space_blocker
@@ -178,7 +178,11 @@ def _replica_node_blocker(
     lease = state.leases.get(node)
     if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
         return f"the lease of node {node} has expired"
-    unhealthy = "" if replica else unhealthy_reason(state, node)
+    unhealthy = (
+        ""
+        if replica
+        else unhealthy_reason(state, node) or unavailable_reason(state, node, vm.spec.nics)
+    )
     if (
         why := unhealthy
         or path_blocker(state, vm.node, node, "replication")

@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Iterator, Sequence, Set
+from ipaddress import IPv4Address, IPv4Network
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -79,7 +80,7 @@ def pick_free_address(
         return UNSET
     used_addresses = used_addresses | _leased_addresses(state, node.name, uuid)
     fallback: str | UnsetType = UNSET
-    for address in in_turn(node.nat_subnet, mac):
+    for address in _candidates(state, node.nat_subnet, mac):
         if address in used_addresses:
             continue
         if not any(other_vms_with_address(state, address, uuid)):
@@ -95,7 +96,7 @@ def _pick_overlay_address(
     state: ClusterState, nic: NicSpec, used_addresses: Set[str | UnsetType], field: str
 ) -> str:
     subnet = overlay_subnet(state, nic.network)
-    for address in in_turn(subnet, nic.mac):
+    for address in _candidates(state, subnet, nic.mac):
         if address not in used_addresses and address not in state.addresses:
             return address
     raise BlixardError(
@@ -104,6 +105,23 @@ def _pick_overlay_address(
         "network, or use a network with a larger subnet",
         field=field,
     )
+
+
+def _candidates(state: ClusterState, subnet: str, mac: str) -> Iterator[str]:
+    """Yield the guest addresses of a subnet, with the allowed addresses of security groups last.
+
+    Guests may use those as floating addresses. An entry that covers the subnet is for a router.
+    """
+    groups, network = state.security_groups.values(), IPv4Network(subnet)
+    allowed = {IPv4Network(text) for group in groups for text in group.spec.allowed_addresses or ()}
+    floating = [entry for entry in allowed if entry != network and entry.subnet_of(network)]
+    deferred = []
+    for address in in_turn(subnet, mac):
+        if any(IPv4Address(address) in entry for entry in floating):
+            deferred.append(address)
+        else:
+            yield address
+    yield from deferred
 
 
 def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:

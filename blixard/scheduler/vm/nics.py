@@ -18,7 +18,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
-from blixard.state.network.usage import networks_on, path_blocker
+from blixard.state.network.usage import networks_on, path_blocker, unavailable_reason
 from blixard.state.vm import forwards
 
 
@@ -91,7 +91,10 @@ def check_nics(
                 f"(networks: {', '.join(offered)})",
                 field=f"spec.nics[{position}].network",
             )
-        if reason := path_blocker(state, nic.network, node.name, record.uuid if record else ""):
+        reason = path_blocker(state, nic.network, node.name, record.uuid if record else "")
+        if all(nic.network != old.network for old in current):
+            reason = reason or unavailable_reason(state, node.name, [nic])
+        if reason:
             field = f"spec.nics[{position}].network"
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
         other = state.vm_by_mac(nic.mac)

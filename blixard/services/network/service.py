@@ -18,6 +18,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.yaml_text import dump
 from blixard.services.validation.networks import FIELDS, check_combination
 from blixard.state.cluster import ClusterState
+from blixard.state.network.usage import unavailable_nodes
 
 _ETHERNET_MTU = 1500
 
@@ -53,14 +54,14 @@ async def delete_network(ctx: CallContext, request: r.DeleteNetworkRequest) -> r
 async def get_network(ctx: CallContext, request: r.GetNetworkRequest) -> r.NetworkReply:
     """Return a network. Another tenant's network is NOT_FOUND."""
     state = ctx.node_ctx.state
-    return r.NetworkReply(network=_view(_require(state, request.name), _vm_counts(state)))
+    return r.NetworkReply(network=_view(state, _require(state, request.name), _vm_counts(state)))
 
 
 async def list_networks(ctx: CallContext, request: r.ListNetworksRequest) -> r.ListNetworksReply:
     """List the networks that the caller may use, sorted by name."""
     state = ctx.node_ctx.state
     counts = _vm_counts(state)
-    views = (_view(state.networks[name], counts) for name in sorted(state.networks))
+    views = (_view(state, state.networks[name], counts) for name in sorted(state.networks))
     return r.ListNetworksReply(networks=tuple(views))
 
 
@@ -75,7 +76,7 @@ async def _change(
         state, memo = ctx.node_ctx.state, b"" if outcome is None else outcome.memo
     record = state.networks.get(name)
     before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
-    view = None if record is None else _view(record, _vm_counts(state))
+    view = None if record is None else _view(state, record, _vm_counts(state))
     return r.NetworkReply(network=view, changed=bool(memo), before=before, after=after)
 
 
@@ -112,7 +113,7 @@ def _vm_counts(state: ClusterState) -> Counter[str]:
     return Counter(name for vm in vms for name in {nic.network for nic in vm.spec.nics})
 
 
-def _view(record: NetworkRecord, vm_counts: Counter[str]) -> Network:
+def _view(state: ClusterState, record: NetworkRecord, vm_counts: Counter[str]) -> Network:
     spec = record.spec
     return Network(
         spec=spec,
@@ -120,6 +121,7 @@ def _view(record: NetworkRecord, vm_counts: Counter[str]) -> Network:
         vni=record.vni,
         vms=vm_counts[spec.name],
         revision=record.revision,
+        unavailable=unavailable_nodes(state, spec.name),
     )
 
 

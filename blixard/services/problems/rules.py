@@ -13,7 +13,16 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec.structs import replace
 
 from blixard.model.problem import Problem, ProblemKind, Severity
-from blixard.services.problems import backups, certificates, nodes, operations, quorum, storage, vms
+from blixard.services.problems import (
+    backups,
+    certificates,
+    networks,
+    nodes,
+    operations,
+    quorum,
+    storage,
+    vms,
+)
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
 
 RESTORE_QUORUM = "restore the quorum first. Until then, this entry may be out of date"
@@ -35,6 +44,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     nodes.low_disks,
     nodes.low_memory,
     nodes.cordoned,
+    networks.unavailable,
     storage.pools,
     storage.damaged_images,
     storage.old_disks,
@@ -50,6 +60,7 @@ _TENANT_RULES = frozenset[_Rule](
     {
         quorum.no_quorum,
         nodes.unreachable,
+        networks.unavailable,
         storage.pools,
         storage.damaged_images,
         storage.old_disks,

@@ -36,6 +36,7 @@ LIST_METHODS = {
     "cluster": BY_KEY["ClusterService/GetClusterStatus"],
     "node": BY_KEY["NodeService/ListNodes"],
     "relay": BY_KEY["MemberService/GetTransportStatus"],
+    "network": BY_KEY["NetworkService/ListNetworks"],
     "pool": BY_KEY["PoolService/ListPools"],
     "image": BY_KEY["VmImageService/ListVmImages"],
     "vm": BY_KEY["VmService/ListVms"],

@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
-from blixard.model.security_group import SecurityGroup, SecurityGroupRecord, SecurityGroupSpec
+from blixard.model.security_group import (
+    SecurityGroup,
+    SecurityGroupRecord,
+    SecurityGroupSpec,
+    selectors_of,
+)
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.resources import new_owner
 from blixard.services.base.yaml_text import dump
-from blixard.services.validation.security_groups import FIELDS, normalize_rules
+from blixard.services.validation.security_groups import FIELDS, normalize_addresses, normalize_rules
 from blixard.state.cluster import ClusterState
 
 
@@ -86,7 +92,27 @@ async def _change(
     spec = None if record is None else record.spec
     before, after = msgspec.msgpack.decode(memo or _diff(spec, spec))
     view = None if record is None else _view(record, _vm_counts(state))
-    return r.SecurityGroupReply(group=view, changed=bool(memo), before=before, after=after)
+    warnings = () if record is None else tuple(_unmatched_selectors(state, record))
+    return r.SecurityGroupReply(
+        group=view, changed=bool(memo), before=before, after=after, warnings=warnings
+    )
+
+
+def _unmatched_selectors(state: ClusterState, record: SecurityGroupRecord) -> Iterator[str]:
+    """Yield a warning for each label and group that may be misspelled.
+
+    Neither is an error, because VMs are created after their groups, and groups can name each other.
+    """
+    tenant, rules = record.tenant, (*record.spec.ingress, *record.spec.egress)
+    labels = {rule.label for rule in rules if rule.label}
+    for vm in state.vms.values() if labels else ():
+        if vm.owner == tenant:
+            labels.difference_update(selectors_of(vm.spec.labels, ()))
+    for label in sorted(labels):
+        yield f"no VM of tenant {tenant} has the label {label}, so a rule matches nothing yet"
+    for name in sorted({rule.group for rule in rules if rule.group}):
+        if (group := state.security_groups.get(name)) is None or group.tenant != tenant:
+            yield f"tenant {tenant} has no security group {name}, so a rule matches nothing yet"
 
 
 def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> SecurityGroupSpec:
@@ -94,6 +120,10 @@ def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> Secur
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
     for direction in given.keys() & {"ingress", "egress"}:
         given[direction] = normalize_rules(given[direction], f"spec.{direction}")
+        if set(given[direction]) == set(getattr(old, direction)):
+            del given[direction]  # the order of rules has no effect
+    if "allowed_addresses" in given:
+        given["allowed_addresses"] = normalize_addresses(given["allowed_addresses"] or ()) or UNSET
     return replace(old, **given)
 
 
@@ -129,5 +159,6 @@ def _yaml(spec: SecurityGroupSpec | None) -> str:
     values = asdict(spec) | {
         "ingress": [rule.text for rule in spec.ingress],
         "egress": [rule.text for rule in spec.egress],
+        "allowed_addresses": list(spec.allowed_addresses or ()),
     }
     return dump({field: value for field, value in values.items() if value})

@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
-from ipaddress import ip_network
+from collections.abc import Iterable, Iterator, Sequence
+from ipaddress import IPv4Network, ip_network
+
+from msgspec import UNSET
 
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.security_group import PROTOCOLS, RULES_MAX, SecurityRule
+from blixard.model.security_group import (
+    ALLOWED_ADDRESSES_MAX,
+    PROTOCOL_NUMBERS,
+    PROTOCOLS,
+    RULES_MAX,
+    SERVICE_PORTS,
+    SecurityGroupSpec,
+    SecurityRule,
+)
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
 
-FIELDS = ("description", "ingress", "egress")
+FIELDS = ("description", "ingress", "egress", "allowed_addresses")
+_RULE_DESCRIPTION_BYTES, _PROTOCOL_MAX = 255, 255
+_PROTOCOL_NAMES = {number: name for name, number in PROTOCOL_NUMBERS.items()}
 _DESCRIPTION_BYTES, _PORT_MAX = 1024, 65535
 _PORTS = re.compile(r"([0-9]{1,5})(?:\s*[-:]\s*([0-9]{1,5}))?")
 _TOO_MANY_PORTS = f"too many rules: the maximum is {RULES_MAX}, and each listed port counts as one"
@@ -37,6 +49,31 @@ def check_set_security_group(request: r.SetSecurityGroupRequest) -> None:
         if len(rules) > RULES_MAX:
             raise invalid(field, f"too many rules ({len(rules)}): the maximum is {RULES_MAX}")
         normalize_rules(rules, field)
+    normalize_addresses(spec.allowed_addresses or ())
+
+
+def extended_fields(spec: SecurityGroupSpec) -> Iterator[str]:
+    """Yield the fields of a definition that require `EXTENDED_RULES_LEVEL`."""
+    if spec.allowed_addresses:
+        yield "spec.allowed_addresses"
+    for field, rules in (("spec.ingress", spec.ingress), ("spec.egress", spec.egress)):
+        normal = normalize_rules(rules, field)
+        if any(rule.group or rule.description or rule.protocol not in PROTOCOLS for rule in normal):
+            yield field
+
+
+def normalize_addresses(texts: Sequence[str]) -> tuple[str, ...]:
+    """Return a group's allowed addresses in their canonical form and order.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    field = "spec.allowed_addresses"
+    if len(texts) > ALLOWED_ADDRESSES_MAX:
+        raise invalid(field, f"too many addresses: the maximum is {ALLOWED_ADDRESSES_MAX}")
+    subnets = {_address(text, field) for text in texts}
+    if any(":" in subnet for subnet in subnets):
+        raise invalid(field, "list only IPv4 addresses: a VM may already use any IPv6 address")
+    return tuple(sorted(subnets, key=IPv4Network))
 
 
 def normalize_rules(rules: Iterable[SecurityRule], field: str) -> tuple[SecurityRule, ...]:
@@ -56,11 +93,7 @@ def normalize_rules(rules: Iterable[SecurityRule], field: str) -> tuple[Security
 
 def _normalize(rule: SecurityRule, field: str) -> Iterator[SecurityRule]:
     # An empty field matches everything, so a field of only spaces must stay invalid.
-    protocol = (rule.protocol or "any").strip().lower()
-    protocol = "any" if protocol == "all" else protocol
-    if protocol not in PROTOCOLS:
-        message = f"{v.shown(rule.protocol)} is not one of {', '.join(PROTOCOLS)}"
-        raise invalid(f"{field}.protocol", message)
+    protocol = _protocol(rule.protocol or "any", f"{field}.protocol")
     ports = _port_list(rule.ports, f"{field}.ports")
     if ports and protocol not in {"tcp", "udp"}:
         raise invalid(f"{field}.ports", "ports require the protocol tcp or udp")
@@ -68,8 +101,35 @@ def _normalize(rule: SecurityRule, field: str) -> Iterator[SecurityRule]:
     if label and rule.address:
         raise invalid(f"{field}.label", "cannot be combined with an address: write two rules")
     address = rule.address and _address(rule.address, f"{field}.address")
+    group = rule.group.strip() if rule.group else UNSET
+    if group is not UNSET:
+        v.vm_name(group, f"{field}.group")
+        if label or address:
+            message = "cannot be combined with an address or a label: write two rules"
+            raise invalid(f"{field}.group", message)
+    description = (rule.description or "").strip()
+    v.text(f"{field}.description", description, _RULE_DESCRIPTION_BYTES)
     for port_range in ports or [""]:
-        yield SecurityRule(protocol=protocol, ports=port_range, address=address, label=label)
+        yield SecurityRule(
+            protocol=protocol,
+            ports=port_range,
+            address=address,
+            label=label,
+            group=group,
+            description=description or UNSET,
+        )
+
+
+def _protocol(text: str, field: str) -> str:
+    name, names = text.strip().lower(), dict.fromkeys((*PROTOCOLS, *PROTOCOL_NUMBERS))
+    if name == "all":
+        return "any"
+    if name in names:
+        return name
+    if re.fullmatch("[0-9]{1,3}", name) and 1 <= int(name) <= _PROTOCOL_MAX:
+        return _PROTOCOL_NAMES.get(int(name), str(int(name)))
+    choices = f"{', '.join(names)}, or a number from 1 to {_PROTOCOL_MAX}"
+    raise invalid(field, f"{v.shown(text)} is not one of {choices}")
 
 
 def _label(text: str, field: str) -> str:
@@ -90,11 +150,13 @@ def _port_list(text: str, field: str) -> list[str]:
 
 
 def _ports(text: str, field: str) -> str:
+    if port := SERVICE_PORTS.get(text.lower()):
+        return str(port)
     match = _PORTS.fullmatch(text)
     first, last = (int(match[1]), int(match[2] or match[1])) if match else (0, 0)
     if not 1 <= first <= last <= _PORT_MAX:
-        message = f"{v.shown(text)} is not a port from 1 to {_PORT_MAX}, or a range such as 80-89"
-        raise invalid(field, message)
+        message = f"{v.shown(text)} is not a port from 1 to {_PORT_MAX}, a range such as 80-89"
+        raise invalid(field, f"{message}, or one of {', '.join(SERVICE_PORTS)}")
     return str(first) if first == last else f"{first}-{last}"
 
 

@@ -17,9 +17,11 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
+from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.services.base.revisions import REVISIONS_LEVEL
+from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
@@ -70,6 +72,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL
     spec = getattr(request, "spec", None)
+    if isinstance(spec, SecurityGroupSpec):
+        yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
     if not isinstance(spec, VmSpec):
         return
     yield from required_levels(spec)

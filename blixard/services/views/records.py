@@ -33,7 +33,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
-from blixard.state.network.usage import networks_on
+from blixard.state.network.usage import working_networks_on
 from blixard.state.nodes.health import host_faults
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
@@ -338,7 +338,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         address=record.address,
         labels=record.labels,
         vms=len(state.vms_on(record.name)) if vms is None else vms,
-        networks=networks_on(state, record),
+        networks=working_networks_on(state, record),
         state=node_state(state, record.name),
         reason="" if cordon is None else cordon.reason,
         load=node_capacity(state, record.name),

@@ -109,7 +109,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "members": lambda state: (state.members,),
     "pools": lambda state: (state.pools,),
     "bmcs": lambda state: (state.bmcs,),
-    "networks": lambda state: (state.networks,),
+    "networks": lambda state: (state.networks, state.health),
     "security_groups": lambda state: (state.security_groups,),
     "ha": _ha,
     "rules": lambda state: (state.placement_rules, state.image_rules, state.platforms),

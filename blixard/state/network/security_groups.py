@@ -67,6 +67,8 @@ def put_audit_fields(
     ):
         fields += [f"-{direction} {rule.text}" for rule in was if rule not in now]
         fields += [f"+{direction} {rule.text}" for rule in now if rule not in was]
+    if old.allowed_addresses != new.allowed_addresses:
+        fields.append(f"allowed_addresses={','.join(new.allowed_addresses or ())}")
     return tuple(fields)
 
 

@@ -6,13 +6,15 @@ takes precedence.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from blixard.model.errors import Code
 from blixard.model.network import NetworkKind
 from blixard.model.replicated.members import has_tcp_path
 from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.health import health_of
 from blixard.state.outcome import Refused
 
 
@@ -29,10 +31,36 @@ def networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
     return (*local, *sorted(shared))
 
 
+def working_networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
+    """Return the networks that a node offers, and has not reported as unavailable."""
+    unavailable = health_of(state, node.name).networks
+    return tuple(name for name in networks_on(state, node) if name not in unavailable)
+
+
 def has_networks_of(state: ClusterState, node: str, vm: VmRecord) -> bool:
-    """Return whether a node offers all networks of a VM."""
-    offered = networks_on(state, state.nodes[node])
-    return all(nic.network in offered for nic in vm.spec.nics)
+    """Return whether a node can provide all networks of a VM."""
+    working = working_networks_on(state, state.nodes[node])
+    return all(nic.network in working for nic in vm.spec.nics)
+
+
+def unavailable_nodes(state: ClusterState, network: str) -> dict[str, str]:
+    """Return the report of each node that offers a network but cannot provide it, in name order."""
+    return {
+        node: state.health[node].networks[network]
+        for node in sorted(state.health)
+        if network in state.health[node].networks
+        and node in state.nodes
+        and network in networks_on(state, state.nodes[node])
+    }
+
+
+def unavailable_reason(state: ClusterState, node: str, nics: Iterable[NicSpec]) -> str:
+    """Return why a node cannot provide the network of one of the interfaces, or ''."""
+    problems = health_of(state, node).networks
+    for nic in nics:
+        if problem := problems.get(nic.network):
+            return f"network {nic.network} is unavailable on node {node}, because {problem}"
+    return ""
 
 
 def have_direct_path(state: ClusterState, first: str, second: str) -> bool:

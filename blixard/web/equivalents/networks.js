@@ -20,23 +20,32 @@ function setNetwork({ spec, update_mask, create_only }) {
   };
 }
 
+/** @param {Record<string, string>} rule */
+function ruleText({ description, ...fields }) {
+  return pairs(description ? { ...fields, description: JSON.stringify(description) } : fields).join(",");
+}
+
 /** @type {Mapping} */
 function setSecurityGroup({ spec, update_mask, tenant, create_only }) {
   /** @type {Record<string, any>} */
   const options = create_only ? nonEmpty({ tenant }) : {};
   /** @type {import("./shell.js").Flags} */
   const flags = { ...options };
-  for (const field of ["description", "ingress", "egress"]) {
+  for (const field of ["description", "ingress", "egress", "allowed_addresses"]) {
     const value = spec[field];
     if (create_only ? isEmpty(value) : !isEmpty(update_mask) && !update_mask.includes(field)) continue;
     if (field === "description") {
       options[field] = flags[field] = value ?? "";
+    } else if (field === "allowed_addresses") {
+      if (value === undefined) continue;
+      options[field] = value;
+      flags["allowed-address"] = isEmpty(value) ? [""] : value;
     } else {
       const rules = (value ?? []).map((/** @type {any} */ rule) =>
         nonEmpty({ ...rule, protocol: rule.protocol || "any" }),
       );
       options[field] = rules;
-      flags[field] = isEmpty(rules) ? [""] : rules.map((/** @type {any} */ rule) => pairs(rule).join(","));
+      flags[field] = isEmpty(rules) ? [""] : rules.map(ruleText);
     }
   }
   const { name } = spec;

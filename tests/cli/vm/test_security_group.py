@@ -14,7 +14,7 @@ async def test_groups_are_created_changed_and_deleted(run: Run, cluster: ApiNode
     assert [(await run(*update)).out for _ in range(2)] == ["db is updated\n", "db is unchanged\n"]
     listed = (await run("security-group", "list")).out.splitlines()[1].split()
     assert listed[:5] == ["db", "default", "0", "1", "0"]
-    for wrong in ("address=", "port=22", "tcp"):
+    for wrong in ("address=", "port=22", "tcp", "group=", "description=SSH"):
         assert (await run("security-group", "update", "db", "--ingress", wrong)).code == 2
     typo = await run("security-group", "update", "typo", "--description", "x")
     assert "no security group typo" in typo.err
@@ -30,3 +30,14 @@ async def test_a_vm_joins_and_leaves_groups(run: Run, cluster: ApiNode) -> None:
     assert "security groups" in (await run("vm", "show", "db1")).out
     await run("vm", "update", "db1", "--security-group", "")
     assert cluster.node.vm("db1").spec.security_groups == ()
+
+
+async def test_a_rule_is_shown_as_it_is_typed(run: Run, cluster: ApiNode) -> None:
+    rule = r'protocol=vrrp,group=typo,description="a \"b\",ports=1"'
+    options = ("--ingress", rule, "--allowed-address", "10.0.0.9")
+    created = await run("security-group", "create", "lb", *options)
+    assert created.err.count("has no security group typo") == 1
+    shown = (await run("security-group", "show", "lb")).out
+    assert rule in shown and "10.0.0.9/32" in shown
+    await run("security-group", "update", "lb", "--allowed-address", "")
+    assert not cluster.node.state.security_groups["lb"].spec.allowed_addresses

@@ -23,6 +23,8 @@ RULES: list[tuple[dict[str, Any], list[str] | None]] = [
     ({"protocol": "All"}, ["protocol=any"]),
     ({"ports": "80,443"}, WEB),
     ({"ports": [80, 443]}, WEB),
+    ({"protocol": 6, "ports": ["http", "HTTPS"]}, WEB),
+    ({"protocol": 112, "group": "lb "}, ["protocol=vrrp,group=lb"]),
     ({"ports": "80, 443", "address": "::1 "}, [f"{rule},address=::1/128" for rule in WEB]),
     ({"ports": "8000:8099"}, ["protocol=tcp,ports=8000-8099"]),
     ({"ports": "0-65535"}, ["protocol=tcp"]),

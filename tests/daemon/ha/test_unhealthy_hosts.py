@@ -16,6 +16,7 @@ from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.domains import NO_SPACE_REASON
 from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import HaMode
+from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskState
@@ -158,3 +159,16 @@ async def test_vm_leaves_a_lost_pool_and_then_a_hung_hypervisor(hosts: Hosts) ->
     hosts.backend("node1").faults.failure = lambda operation, called: None
     await hosts.until_faults("node1")
     await until(client.old_disks, "both nodes have cleaned up", holds=lambda disks: not disks)
+
+
+async def test_a_missing_bridge_is_reported_until_its_node_is_excluded(hosts: Hosts) -> None:
+    async def is_listed() -> bool:
+        problems = (await hosts.client.problems()).problems
+        return any(problem.subject == "network/dmz" for problem in problems)
+
+    hosts.backend("node3").faults.has_bridge = lambda name: False
+    await hosts.client.set_network(NetworkSpec(name="dmz", bridge="br0"))
+    await until(is_listed, "node3 reports the network")
+    assert (await hosts.client.network("dmz")).unavailable.keys() == {"node3"}
+    await hosts.client.set_network(NetworkSpec(name="dmz", bridge="br0", nodes=("node1", "node2")))
+    assert not await is_listed()

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 import pytest
 from msgspec.structs import replace
 
-from blixard.hypervisor.networks import firewall, links
+from blixard.hypervisor.networks import events, firewall, links
 from blixard.hypervisor.networks.tools import query, run
 from blixard.model.errors import BlixardError
 from blixard.model.network import VXLAN_PORT, NetworkRecord, NetworkSpec
@@ -173,7 +173,7 @@ def test_only_the_kernel_of_a_node_can_send_into_a_network(net: NatNetwork) -> N
 async def test_a_flushed_firewall_closes_the_network_and_is_noticed(net: NatNetwork) -> None:
     host, peer = cluster(net, 2, RED)
     guest, changed = net.add_guest(host, "bxn1", "10.20.0.10"), asyncio.Event()
-    with host.entered(), firewall.watch_ruleset(changed.set):
+    with host.entered(), events.watch_ruleset(changed.set):
         run("nft", "flush", "ruleset")
         await asyncio.wait_for(changed.wait(), ARRIVAL_SECONDS)
     for sender in (peer, net.add_host()):

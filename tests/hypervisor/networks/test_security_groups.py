@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.networks import tools
 from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.hypervisor.networks.tools import run
-from blixard.hypervisor.security_groups import nftables, ruleset
+from blixard.hypervisor.security_groups import connections, nftables, ruleset
 from blixard.hypervisor.security_groups.nftables import NftablesEnforcer
 from blixard.model.errors import BlixardError
 from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec, SecurityRule
@@ -42,7 +42,7 @@ def policy(nic: FilteredNic = NIC, **rules: Any) -> Policy:
     return Policy(
         nics={nic.mac: nic},
         groups={"web-1": group},
-        labelled={("team-a", "role=peer"): (PEER_MAC,)},
+        selected={("team-a", "role=peer"): (PEER_MAC,)},
         filtered_vms=frozenset({nic.uuid}),
         local_vms=frozenset({nic.uuid}),
     )
@@ -251,6 +251,7 @@ def test_connections_continue_on_the_target_of_a_migration(
 
     monkeypatch.setattr(nftables, "RESUME_SECONDS", 0)
     site.apply(policy(ingress=(HTTP,), egress=egress))
+    site.nft("flush", "set", "bridge", ruleset.TABLE, "resuming_idle")  # as after a day
     assert carries(*outgoing[::-1])
     assert not carries(*forgotten[::-1], expected=False)
 
@@ -312,7 +313,7 @@ def test_a_host_without_nftables_refuses_starts_and_disconnects_running_guests(
 def test_allowed_connections_open_while_the_connection_sets_are_full(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ruleset, "CONNECTIONS_MAX", 2)
+    monkeypatch.setattr(connections, "CONNECTIONS_MAX", 2)
     site.apply(policy(ingress=(HTTP,)))
     for _ in range(6):
         site.connect(site.peer, site.vm, 80)

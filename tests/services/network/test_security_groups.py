@@ -14,6 +14,7 @@ from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.scheduler.backup.restores import adapt_spec
+from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from blixard.state.network.security_groups import put_audit_fields
 from tests.services.network.test_networks import put as put_network
@@ -58,7 +59,10 @@ async def test_a_group_is_planned_created_changed_and_deleted(empty: InProcessNo
 
 async def test_invalid_rules(empty: InProcessNode) -> None:
     for fields, field in (
-        ({"protocol": "gre"}, "protocol"),
+        *(({"protocol": text}, "protocol") for text in ("quic", "0", "256", "1 accept", " ")),
+        *(({"group": text}, "group") for text in (" ", "a=b")),
+        ({"group": "web", "label": "a=b"}, "group"),
+        ({"description": "x" * 256}, "description"),
         ({"protocol": "icmp", "ports": "8"}, "ports"),
         *(
             ({"protocol": "tcp", "ports": text}, "ports")
@@ -130,7 +134,7 @@ async def test_the_policy_follows_groups_and_labels(node: InProcessNode) -> None
     db, web = node.vm("db1"), node.vm("web1")
     (nic,) = policy().nics.values()
     assert nic[:4] == (db.uuid, db.spec.nics[0].mac, db.spec.nics[0].address, ("db",))
-    assert policy().labelled == {("default", "role=web"): (web.spec.nics[0].mac,)}
+    assert policy().selected == {("default", "role=web"): (web.spec.nics[0].mac,)}
     assert policy().local_vms == {db.uuid}
     has_vm = node.backend.security_groups.has_vm
     assert has_vm(db.uuid) and not has_vm("the-uuid-of-an-orphan")
@@ -140,7 +144,7 @@ async def test_the_policy_follows_groups_and_labels(node: InProcessNode) -> None
     await node.wait("db1", WaitCondition.RUNNING)
     assert policy() is before
     await node.apply("web1", update_mask=("labels",))
-    assert policy().labelled == {("default", "role=web"): ()}
+    assert policy().selected == {("default", "role=web"): ()}
 
 
 async def test_a_failure_to_apply_is_reported_on_the_vm(
@@ -167,3 +171,53 @@ async def test_audit_records_name_the_tenant_of_a_group(empty: InProcessNode) ->
     replies = empty.stream("AuditService/ListAuditEvents", r.ListAuditEventsRequest())
     tenants = [reply.event.tenant async for reply in replies if "group" in reply.event.resource]
     assert sorted(tenants) == ["acme", "default", "default"]
+
+
+async def test_the_order_of_rules_and_addresses_is_no_change(empty: InProcessNode) -> None:
+    await put(empty, ingress=(SSH, FROM_WEB), allowed_addresses=("10.0.0.9", "10.0.1.0/24"))
+    addresses = ("10.0.1.0/24", "10.0.0.9/32")
+    assert not (await put(empty, ingress=(FROM_WEB, SSH), allowed_addresses=addresses)).changed
+    for wrong in ("", "fd00::1", "10.0.0.9/24"):
+        call = put(empty, allowed_addresses=(wrong,))
+        await refused(call, Code.INVALID_ARGUMENT, "spec.allowed_addresses")
+
+
+async def test_labels_and_groups_match_only_within_the_tenant(node: InProcessNode) -> None:
+    rules = (FROM_WEB, SecurityRule(group="web"))
+    label, group = (await put(node, ingress=rules)).warnings
+    assert "label role=web" in label and "no security group web" in group
+    await put(node, "web")
+    await node.apply(image="tiny", nics=NAT, labels={"role": "web"}, security_groups=("web",))
+    assert not (await put(node, ingress=rules)).warnings
+    assert len((await put(node, "theirs", "acme", ingress=rules)).warnings) == 2
+    selected = node.backend.security_groups.policy().selected
+    assert selected["default", "web"] == (node.vm("web1").spec.nics[0].mac,)
+    assert selected["acme", "web"] == ()
+
+
+async def test_allowed_addresses_are_assigned_last(node: InProcessNode) -> None:
+    await put_network(node, subnet="10.20.0.0/29")
+    await put(node, allowed_addresses=("10.20.0.4/30", "10.20.0.2", "0.0.0.0/0"))
+    await node.apply(image="tiny", nics=(NicSpec(network="red"),) * 5)
+    assert node.vm("web1").spec.nics[0].address == "10.20.0.3"
+
+
+async def test_older_nodes_see_no_extended_rules(empty: InProcessNode) -> None:
+    def check(**fields: Any) -> None:
+        request = r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="db", **fields))
+        check_levels(replace(empty.state, level=18), request, 0)
+
+    plain = SecurityRule(protocol="6", ports="ssh", group="", description="")
+    check(ingress=(plain,))
+    stored = (await put(empty, ingress=(plain,), allowed_addresses=())).group.spec
+    assert stored == SecurityGroupSpec(name="db", ingress=(SSH,))
+    for fields in (
+        {"allowed_addresses": ("10.0.0.9",)},
+        *(
+            {"egress": (SecurityRule(**{key: "gre"}),)}
+            for key in ("protocol", "group", "description")
+        ),
+    ):
+        with pytest.raises(BlixardError) as raised:
+            check(**fields)
+        assert raised.value.code is Code.FAILED_PRECONDITION

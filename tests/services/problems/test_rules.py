@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from blixard.model import standby
 from blixard.model.cluster import MemberClock
 from blixard.model.ha import HaMode
+from blixard.model.network import NetworkSpec
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import CordonRecord, RoomRecord
@@ -25,6 +26,7 @@ from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.networks import PutNetwork
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
@@ -52,6 +54,11 @@ def without_ha(world: World) -> None:
 def on_pool(world: World) -> None:
     world.add_pool()
     world.move_to_pool()
+
+
+def lose_bridge(world: World) -> None:
+    world.commit(PutNetwork(spec=NetworkSpec(name="lan", bridge="br0")))
+    world.report_health("n2", networks={"lan": "the host has no bridge br0: create the bridge"})
 
 
 def lose_quorum(world: World) -> None:
@@ -154,6 +161,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("clock_skew", "node/n2", "on n2", [clocks(n2=MemberClock(ahead_ms=-DAY_MS, wrong=True))]),
     ("clock_skew", "cluster", "compare both",
      [clocks(n1=MemberClock(), n2=MemberClock(ahead_ms=DAY_MS))]),
+    ("network_unavailable", "network/lan", "update lan --node n1 --node n3", [lose_bridge]),
     ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
     ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),

@@ -63,7 +63,6 @@ def wait_for_boot(env: LabEnvironment, name: str) -> None:
     wait_until(
         lambda: succeeds(env, name, "grep nameserver /etc/resolv.conf"), f"{name} has a lease"
     )
-    shell(env, name, "ip link set eth0 mtu 1450")  # this guest ignores the MTU from DHCP
 
 
 def test_guests_reach_only_their_own_network(env: LabEnvironment) -> None:

@@ -119,17 +119,21 @@ def security_groups(cluster: WebCluster, _directory: Path) -> Rounds:
         changes = {f"security-group/{name}": expected}
         return Case(f"security-group.{kind}", "/security-groups", steps, fields, changes)
 
-    new = {"spec.name": "db", "tenant": "acme", "spec.ingress[0].ports": "5432"}
+    new = {"spec.name": "db", "tenant": "acme", "spec.ingress[0].ports": "postgresql"}
     new |= {"spec.ingress[0].label": "role=web"}
     rule = {"protocol": "tcp", "ports": "5432", "address": "", "label": "role=web"}
-    created = {"tenant": "acme", "ingress": [rule]}
+    text = 'For "web", ports=1'
+    new |= {"spec.ingress[1].protocol": "vrrp", "spec.ingress[1].group": "db"}
+    new |= {"spec.ingress[1].description": text, "spec.allowed_addresses": "10.0.0.9"}
+    vrrp = dict(rule, protocol="vrrp", ports="", label="", group="db", description=text)
+    created = {"tenant": "acme", "ingress": [rule, vrrp], "allowed_addresses": ["10.0.0.9/32"]}
     edit = {"spec.description": "SSH", "spec.ingress[0].address": "10.0.0.0/8"}
     rule = {"protocol": "tcp", "ports": "22", "address": "10.0.0.0/8", "label": ""}
     edited = {"description": "SSH", "ingress": [rule], "egress": []}
     add_rule = partial(press, name="Add ingress rule")
     remove_rule = partial(press, name="Remove egress rule 1")
     yield [
-        case("set", "db", ["Create security group", add_rule], new, created),
+        case("set", "db", ["Create security group", add_rule, add_rule], new, created),
         case("set", "edited", [("Actions for edited", "Edit"), remove_rule], edit, edited),
         case("delete", "deleted", [("Actions for deleted", "Delete")], {}, None),
     ]

@@ -37,6 +37,7 @@ from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu, update_
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
+from blixard.hypervisor.libvirt.networks.nics import update_mtus
 from blixard.hypervisor.libvirt.networks.saved_nics import (
     check_former_networks,
     use_current_networks,
@@ -44,7 +45,7 @@ from blixard.hypervisor.libvirt.networks.saved_nics import (
 from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
-from blixard.hypervisor.libvirt.xml.nics import NicDefinition, dhcp_reservations, read_nics
+from blixard.hypervisor.libvirt.xml.nics import USER, NicDefinition, dhcp_reservations, read_nics
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -111,6 +112,8 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         check_security_groups(uuid, nics, networks)
         check_former_networks(nics, definition.nics, networks)
         prepare(connect, nics, networks, owner, definition.addresses)
+        if any(nic.kind != USER for nic in nics):
+            update_mtus(connect, domain, networks)
         check_volumes(domain)
         if not (domain.isActive() or is_saved(domain)):
             prepare_variables(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))

@@ -78,6 +78,9 @@ def sync(
 
     with collecting("", _FIREWALL):
         _update_firewall(table.cluster(), table)
+    if table.cluster().last_number:
+        with collecting(table.nat_name, "the DNS server of network 'nat'"):
+            dhcp.refuse_cluster_domains(connect, table)
     with _lock:  # `ensure` must not create a network between these two reads
         cluster, active = table.cluster(), _active_networks(connect, owner)
     by_number = {network.record.number: name for name, network in cluster.by_name.items()}

@@ -41,8 +41,9 @@ from blixard.hypervisor.libvirt.xml.network import (
     names_text,
     read_hosts,
     read_network,
+    refused_domains_text,
 )
-from blixard.hypervisor.networks.table import ClusterNetwork
+from blixard.hypervisor.networks.table import ClusterNetwork, NetworkTable
 from blixard.model.syntax.subnet import is_guests
 
 # libvirt's directory for dnsmasq. On some hosts dnsmasq cannot read files elsewhere.
@@ -145,16 +146,31 @@ def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str,
         raise
     if definition.owner != owner or not definition.names_file:
         return
-    file, text = Path(definition.names_file), names_text(names)
-    with _lock:
-        with file_errors("updating the DNS names of guests"):
-            if text == (file.read_text() if file.exists() else ""):
-                return
-            if text:
-                _write(file, text)
-            else:
-                file.unlink()
+    if _update_dns_file(Path(definition.names_file), names_text(names)):
         _reload_dnsmasq(name)
+
+
+def refuse_cluster_domains(connect: Any, table: NetworkTable) -> None:
+    """Have the dnsmasq of ``nat`` leave the names of VXLAN networks to those networks' servers."""
+    networks = table.cluster().by_name.items()
+    text = refused_domains_text(name for name, network in networks if network.record.spec.subnet)
+    file = Path(f"{hosts_file(table.nat_name)}-servers")
+    # Keep an empty file while dnsmasq runs, because dnsmasq keeps the entries of a missing file.
+    is_active = table.nat_name in connect.listNetworks()
+    if _update_dns_file(file, text, keep_empty=is_active) and is_active:
+        _reload_dnsmasq(table.nat_name)
+
+
+def _update_dns_file(file: Path, text: str, *, keep_empty: bool = False) -> bool:
+    """Write a file, or remove it if `text` is empty. Return whether the content has changed."""
+    with _lock, file_errors("updating the DNS names of guests"):
+        if text == (file.read_text() if file.exists() else ""):
+            return False
+        if text or keep_empty:
+            _write(file, text)
+        else:
+            file.unlink()
+    return True
 
 
 def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, str] | None) -> None:

@@ -30,9 +30,12 @@ from blixard.hypervisor.libvirt.xml.nics import (
     NETWORK,
     USER,
     NicDefinition,
+    announce_mtu,
+    announced_mtu,
     dhcp_reservations,
     interface_element,
     interfaces,
+    network_mtu,
     read_nic,
     resolve_nic,
     set_source,
@@ -84,13 +87,13 @@ def update_nics(
             if read_nic(element) != desired.get(mac):
                 _set_link(running, element, "down")
     for mac, element in _interfaces(running).items():
-        if mac not in desired or _needs_replacement(element, desired[mac]):
+        if mac not in desired or _needs_replacement(element, desired[mac], table):
             _detach(running, element)
     attached = _interfaces(running)
     unreleased = [
         mac
         for mac in attached
-        if mac not in desired or _needs_replacement(attached[mac], desired[mac])
+        if mac not in desired or _needs_replacement(attached[mac], desired[mac], table)
     ]
     to_connect = [
         definition
@@ -107,7 +110,7 @@ def update_nics(
             _set_link(running, element, "up")  # also if an earlier, failed call set the link down
     for definition in to_connect:
         if definition.mac not in attached:
-            _attach(running, definition, models[definition.mac], boot_rom=boot_roms)
+            _attach(running, definition, models[definition.mac], table, boot_rom=boot_roms)
     if unreleased:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -118,6 +121,15 @@ def update_nics(
             retry_after=RETRY_AFTER_SECONDS,
             reason=Reason.DEVICE_NOT_RELEASED,
         )
+
+
+def update_mtus(connect: Any, stopped: Any, table: NetworkTable) -> None:
+    """Write the networks' MTUs into the persistent definition of a guest that is about to boot."""
+    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
+    root = from_xml(stopped.XMLDesc(flags))
+    changes = [announce_mtu(element, table) for element in interfaces(root).values()]
+    if any(changes):
+        connect.defineXML(to_xml(root))
 
 
 def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]) -> None:
@@ -193,16 +205,22 @@ def _interfaces(running: Any) -> dict[str, Element]:
     return interfaces(from_xml(running.XMLDesc()))
 
 
-def _needs_replacement(element: Element, new: NicDefinition) -> bool:
+def _needs_replacement(element: Element, new: NicDefinition, table: NetworkTable) -> bool:
     """Return whether a NIC must be replaced instead of reconnected.
 
-    A NIC must be replaced when it moves to or from the user network.
+    A NIC must be replaced when it moves to or from the user network, or when it announces an MTU
+    that its new network does not have. A NIC that announces no MTU stays until the guest stops.
     """
+    if announced_mtu(element) not in {0, network_mtu(new, table)}:
+        return True
     return (read_nic(element).kind == USER) != (new.kind == USER)
 
 
-def _attach(running: Any, new: NicDefinition, model: NicModel, *, boot_rom: bool) -> None:
+def _attach(
+    running: Any, new: NicDefinition, model: NicModel, table: NetworkTable, *, boot_rom: bool
+) -> None:
     element = interface_element(new, model, boot_rom=boot_rom)
+    announce_mtu(element, table)
     assign_root_port(element, from_xml(running.XMLDesc()))
     try:
         running.attachDeviceFlags(to_xml(element), _LIVE)

@@ -44,6 +44,7 @@ from blixard.hypervisor.libvirt.xml.metadata import (
 )
 from blixard.hypervisor.libvirt.xml.nics import (
     NicDefinition,
+    announce_mtu,
     dhcp_reservations,
     has_boot_roms,
     interface_element,
@@ -143,9 +144,11 @@ def domain_xml(
     hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
     for nic in domain.nics:
-        devices.append(
-            interface_element(resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain))
+        interface = interface_element(
+            resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain)
         )
+        announce_mtu(interface, networks)
+        devices.append(interface)
     _add_console(devices, domain.console_log)
     _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 from xml.etree.ElementTree import Element, SubElement, indent, register_namespace
 
@@ -65,7 +65,7 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     address = SubElement(root, "ip", address=host, prefix=str(prefix))
     dhcp = SubElement(address, "dhcp")
     SubElement(dhcp, "range", start=first, end=last)
-    _add_dnsmasq_options(root, hosts_file, DNS_DOMAIN)
+    _add_dnsmasq_options(root, hosts_file, DNS_DOMAIN, f"servers-file={hosts_file}-servers")
     indent(root)
     return to_xml(root) + "\n"
 
@@ -109,6 +109,7 @@ def cluster_network_xml(
             f"dhcp-range={network.network_address},static,{network.netmask}",
             "dhcp-authoritative",  # renew the lease of a guest that comes from another host
             f"dhcp-lease-max={2 * room(subnet)}",
+            "filter-AAAA",  # answer "no IPv6 address" for a VM's short name, instead of REFUSED
         )
     indent(root)
     return to_xml(root) + "\n"
@@ -145,6 +146,16 @@ def names_text(names: Mapping[str, str], domain: str = DNS_DOMAIN) -> str:
     """Return the content of dnsmasq's names file, in /etc/hosts format."""
     lines = (f"{address} {name}.{domain} {name}\n" for address, name in sorted(names.items()))
     return "".join(lines)
+
+
+def refused_domains_text(networks: Iterable[str]) -> str:
+    """Return the servers file with which the dnsmasq of ``nat`` refuses the VXLAN networks' names.
+
+    After REFUSED, a guest asks its next name server, whereas NXDOMAIN is final. Forwarding the
+    query would reveal the names to all tenants. dnsmasq has no option to refuse a domain, but does
+    so if it cannot send the query, and the kernel sends nothing to port 0.
+    """
+    return "".join(f"server=/{cluster_dns_domain(name)}/127.0.0.1#0\n" for name in sorted(networks))
 
 
 def read_hosts(text: str) -> dict[str, str]:

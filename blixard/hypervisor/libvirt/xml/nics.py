@@ -72,6 +72,36 @@ def interface_element(
     return element
 
 
+def network_mtu(nic: NicDefinition, table: NetworkTable) -> int:
+    """Return the MTU of a NIC's VXLAN network; 0 for other networks, whose MTU each host sets."""
+    for network in table.cluster().by_name.values() if nic.kind == NETWORK else ():
+        if cluster_network_name(network.record.number) == nic.source:
+            return network.record.spec.mtu
+    return 0
+
+
+def announced_mtu(element: Element) -> int:
+    """Return the MTU that an ``<interface>`` announces to the guest, or 0."""
+    mtu = element.find("mtu")
+    return 0 if mtu is None else int(mtu.get("size", "0"))
+
+
+def announce_mtu(element: Element, table: NetworkTable) -> bool:
+    """Let a virtio ``<interface>`` announce its network's MTU. Return whether the element changed.
+
+    The MTU is a feature of the device, so it must not change in a running or saved guest.
+    """
+    is_virtio = element.find("model[@type='virtio']") is not None
+    mtu = network_mtu(read_nic(element), table) if is_virtio else 0
+    if mtu == announced_mtu(element):
+        return False
+    for old in element.findall("mtu"):
+        element.remove(old)
+    if mtu:
+        SubElement(element, "mtu", size=str(mtu))
+    return True
+
+
 def set_source(element: Element, kind: str, source: str) -> None:
     """Point an ``<interface>`` element at another network. libvirt chooses the tap device."""
     element.set("type", kind)

@@ -11,11 +11,14 @@ import { DELETE, DeleteDialog, NetworkDialog, SET } from "./dialogs.js";
 const muted = (text) => html`<span class="muted">${text}</span>`;
 
 /** @param {Network} network */
-function details({ spec }) {
+function details({ spec, unavailable }) {
   const parts = spec.bridge
     ? [spec.bridge, spec.vlan && `VLAN ${spec.vlan}`, spec.trunk && `trunk ${spec.trunk}`]
     : [spec.subnet || "No subnet", `MTU ${spec.mtu}`];
-  return parts.filter(Boolean).join(", ");
+  const problems = Object.entries(unavailable).map(
+    ([host, reason]) => html`<div class="small text-warn" title=${reason}>Unavailable on ${host}</div>`,
+  );
+  return html`${parts.filter(Boolean).join(", ")}${problems}`;
 }
 
 /** @type {Column<Network>[]} */

@@ -25,6 +25,8 @@ function linkOf({ kind, subject, node }, hasHostPage) {
       return href("operations", name);
     case "image":
       return href("images", ...name.split(":"));
+    case "network":
+      return href("networks");
     case "pool":
       return href("pools");
     case "volume":

@@ -1,11 +1,13 @@
 // The dialogs that create, change and delete a security group.
 
 import { useState } from "preact/hooks";
+import { useCall } from "../../api/hooks.js";
 import { ChangeDialog, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { loadStyles } from "../../lib/styles.js";
 import { TenantField } from "../access/tenant-field.js";
-import { Rows } from "../vm/form-fields.js";
+import { ParsedField, Rows } from "../vm/form-fields.js";
+import { parseList } from "../vm/form-request.js";
 
 await loadStyles(new URL("../vm/vm.css", import.meta.url));
 
@@ -19,12 +21,16 @@ export const DELETE = "SecurityGroupService/DeleteSecurityGroup";
 const BLANK = { name: "", description: "", ingress: [], egress: [] };
 /** @type {Rule} */
 const BLANK_RULE = { protocol: "tcp", ports: "", address: "", label: "" };
+/** @type {(keyof Spec)[]} */
+const FIELDS = ["description", "ingress", "egress", "allowed_addresses"];
 const PROTOCOLS = [
-  { value: "tcp", label: "TCP" },
-  { value: "udp", label: "UDP" },
-  { value: "icmp", label: "ICMP" },
+  ...["tcp", "udp", "icmp"].map((value) => ({ value, label: value.toUpperCase() })),
   { value: "any", label: "Any" },
+  ...["vrrp", "gre", "esp", "ospf", "sctp"].map((value) => ({ value, label: value.toUpperCase() })),
 ];
+/** Stands for a protocol number that is not typed yet. The API refuses 0, whereas "" would allow all protocols. */
+const NO_NUMBER = "0";
+const SERVICES = ["ssh", "http", "https", "dns", "smtp", "ntp", "rdp", "mysql", "postgresql"];
 
 /**
  * Returns the request that turns `old` into `spec`. Only changed fields are sent, so that a concurrent change stays.
@@ -34,26 +40,34 @@ const PROTOCOLS = [
  */
 function requestFor(spec, tenant, old) {
   if (!old) return spec.name ? { spec, tenant, create_only: true } : null;
-  const fields = /** @type {(keyof Spec)[]} */ (Object.keys(BLANK));
-  const changed = fields.filter((field) => JSON.stringify(spec[field]) !== JSON.stringify(old[field]));
+  const changed = FIELDS.filter((field) => JSON.stringify(spec[field]) !== JSON.stringify(old[field]));
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
-/** @param {{direction: string, rules: Rule[], onChange: (rules: Rule[]) => void}} props */
-function RuleRows({ direction, rules, onChange }) {
+/** @param {{direction: string, rules: Rule[], groups: string[], onChange: (rules: Rule[]) => void}} props */
+function RuleRows({ direction, rules, groups, onChange }) {
   /** @type {(rule: Rule, index: number, change: (rule: Rule) => void) => Children} */
   const fields = (rule, index, change) => {
     /** @param {keyof Rule} field */
     const bind = (field) => ({
       name: `spec.${direction}[${index}].${field}`,
-      value: rule[field],
+      value: rule[field] ?? "",
       onChange: (/** @type {string} */ value) => change({ ...rule, [field]: value }),
     });
+    const protocol = bind("protocol");
+    const isNamed = PROTOCOLS.some(({ value }) => value === rule.protocol);
+    const number = html`<${TextField} label="Protocol number" name=${protocol.name} required placeholder="1 to 255"
+      value=${rule.protocol === NO_NUMBER ? "" : rule.protocol}
+      onChange=${(/** @type {string} */ value) => protocol.onChange(value || NO_NUMBER)} />`;
     return html`
-      <${SelectField} label="Protocol" options=${PROTOCOLS} ...${bind("protocol")} />
-      <${TextField} label="Ports" placeholder="All" ...${bind("ports")} />
+      <${SelectField} label="Protocol" options=${[...PROTOCOLS, { value: NO_NUMBER, label: "Other" }]} ...${protocol}
+        ...${!isNamed && { name: undefined, value: NO_NUMBER }} />
+      ${!isNamed && number}
+      <${TextField} label="Ports or services" placeholder="All" suggestions=${SERVICES} ...${bind("ports")} />
       <${TextField} label="Address or subnet" placeholder="All" ...${bind("address")} />
       <${TextField} label="VM label" placeholder="KEY=VALUE" ...${bind("label")} />
+      <${TextField} label="VMs in group" suggestions=${groups} ...${bind("group")} />
+      <${TextField} label="Rule description" ...${bind("description")} />
     `;
   };
   return html`<${Rows} noun="${direction} rule" items=${rules} blank=${BLANK_RULE} onChange=${onChange}>${fields}<//>`;
@@ -64,6 +78,9 @@ export function SecurityGroupDialog({ base, onClose }) {
   const old = base?.spec;
   const [spec, setSpec] = useState(old ?? BLANK);
   const [tenant, setTenant] = useState("");
+  const listed = useCall("SecurityGroupService/ListSecurityGroups", {}).data?.groups ?? [];
+  const owner = listed.find((group) => group.spec.name === old?.name)?.tenant ?? tenant;
+  const groups = listed.filter((group) => !owner || group.tenant === owner).map((group) => group.spec.name);
   /** @param {keyof Spec} field */
   const setter = (field) => (/** @type {unknown} */ value) => setSpec((current) => ({ ...current, [field]: value }));
   const identity = html`<div class="form-row">
@@ -76,9 +93,12 @@ export function SecurityGroupDialog({ base, onClose }) {
     ${!old && identity}
     <${TextField} label="Description" name="spec.description" value=${spec.description} onChange=${setter("description")} />
     <p class="small muted">A VM accepts only the connections that an ingress rule allows.</p>
-    <${RuleRows} direction="ingress" rules=${spec.ingress} onChange=${setter("ingress")} />
+    <${RuleRows} direction="ingress" rules=${spec.ingress} groups=${groups} onChange=${setter("ingress")} />
     <p class="small muted">A VM may open any connection, unless one of its groups has an egress rule.</p>
-    <${RuleRows} direction="egress" rules=${spec.egress} onChange=${setter("egress")} />
+    <${RuleRows} direction="egress" rules=${spec.egress} groups=${groups} onChange=${setter("egress")} />
+    <${ParsedField} label="Allowed addresses" name="spec.allowed_addresses" parse=${parseList}
+      hint="Further IPv4 addresses or subnets that the VMs may use, such as a floating address. Separate them with commas."
+      initial=${spec.allowed_addresses?.join(", ") ?? ""} onChange=${setter("allowed_addresses")} />
   <//>`;
 }
 

@@ -13,11 +13,12 @@ import { DELETE, DeleteDialog, SET, SecurityGroupDialog } from "./dialogs.js";
  * @param {string} withoutRules
  */
 function describe(rules, preposition, withoutRules) {
-  const texts = rules.map(({ protocol, ports, address, label }) =>
-    [protocol, ports, (address || label) && `${preposition} ${address || label}`].filter(Boolean).join(" "),
-  );
-  if (texts.length === 0) return html`<span class="muted">${withoutRules}</span>`;
-  return texts.map((text) => html`<div>${text}</div>`);
+  if (rules.length === 0) return html`<span class="muted">${withoutRules}</span>`;
+  return rules.map(({ protocol, ports, address, label, group, description }) => {
+    const peer = address || label || (group && `group ${group}`);
+    const words = [Number(protocol) && "protocol", protocol, ports, peer && `${preposition} ${peer}`];
+    return html`<div>${words.filter(Boolean).join(" ")} ${description && html`<span class="muted">(${description})</span>`}</div>`;
+  });
 }
 
 /** @type {Column<Group>[]} */
@@ -30,6 +31,7 @@ const COLUMNS = [
   },
   { id: "ingress", label: "Ingress", cell: ({ spec }) => describe(spec.ingress, "from", "Nothing allowed") },
   { id: "egress", label: "Egress", wide: true, cell: ({ spec }) => describe(spec.egress, "to", "Not restricted") },
+  { id: "addresses", label: "Allowed addresses", wide: true, cell: ({ spec }) => spec.allowed_addresses?.join(", ") },
   { id: "tenant", label: "Tenant", wide: true, sort: ({ tenant }) => tenant, cell: ({ tenant }) => tenant },
   { id: "vms", label: "VMs", wide: true, sort: ({ vms }) => vms, cell: ({ vms }) => String(vms) },
   {
