@@ -22,7 +22,7 @@ CONNECTIONS_MAX = 262_144
 IDLE_TIMEOUT = "1d"
 NOT_SYN = "tcp flags & (syn | ack) == ack"
 _SYN = "tcp flags & (syn | ack) == syn"
-_FIN, _RST = "tcp flags & fin != 0", "tcp flags & rst != 0"
+_FIN, _RST = "tcp flags & (fin | ack) == fin | ack", "tcp flags & rst != 0"
 _ADDRESS_TYPES = {"ip": "ipv4_addr", "ip6": "ipv6_addr"}
 _ICMP = {"ip": "icmp", "ip6": "icmpv6"}
 

@@ -62,6 +62,7 @@ REFUSED = {
     "NETWORK": "tenant vlan",
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "
+    "ingress.group egress.group "
     "egress.protocol egress.ports egress.address egress.label",
     "TOKEN": "tenants ttl",
     "VM": "security_groups",

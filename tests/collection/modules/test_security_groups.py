@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from functools import partial
 
+import pytest
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import SECURITY_GROUP
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
+    check_missing_values,
+)
 from tests.collection.modules.conftest import Task
 
 RULES = [{"protocol": "tcp", "ports": "22", "address": "10.0.0.1"}, {"label": "role=web"}]
@@ -34,3 +40,18 @@ def test_an_empty_variable_does_not_widen_a_rule(task: Task) -> None:
     assert without_empty(SECURITY_GROUP["argument_spec"], arguments) == arguments
     refused = task("security_group", fails=True, **arguments)
     assert refused["msg"].startswith("ingress[0].address: must not be empty")
+
+
+def test_a_floating_address_and_its_rule_are_managed(task: Task) -> None:
+    group = partial(task, "security_group", name="lb")
+    rules = [{"protocol": "112", "group": "lb", "description": "keepalived"}, *RULES]
+    created = group(ingress=rules, allowed_addresses=["10.0.0.9"])
+    assert 'protocol=vrrp,group=lb,description="keepalived"' in created["diff"]["after"]
+    assert "role=web" in str(created["warnings"])
+    assert not group(ingress=rules[::-1])["changed"]
+    assert [group(allowed_addresses=[])["changed"] for _ in range(2)] == [True, False]
+
+
+def test_a_description_alone_is_no_rule() -> None:
+    with pytest.raises(ApiError, match="would allow everything"):
+        check_missing_values(SECURITY_GROUP, {"ingress": [{"description": "SSH"}]})

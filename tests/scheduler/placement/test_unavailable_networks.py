@@ -7,8 +7,9 @@ import pytest
 from blixard.model.errors import BlixardError
 from blixard.model.network import NetworkSpec
 from blixard.model.replicated.networks import PutNetwork
-from blixard.model.vm import NicSpec
-from blixard.scheduler.drain.drain import BatchOptions, plan_drain
+from blixard.model.vm import NicSpec, VmState
+from blixard.scheduler.drain.batch import BatchOptions
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.services.views import records as views
@@ -50,7 +51,9 @@ def test_migrations_and_drains(cluster: HaCluster) -> None:
     assert (target(), target("n2", force=True)) == ("n4", "n2")
     with pytest.raises(BlixardError, match=REFUSAL):
         target("n2")
-    drain = plan_drain(cluster.state, "n1", BatchOptions(offline=True))
+    for name in ("web", "db"):
+        cluster.report(name, VmState.STOPPED)  # the model has no CPUs for a live migration
+    drain = plan_drain(cluster.state, "n1", BatchOptions(), all_vms=True)
     assert [step.target for step in drain.body.operation.steps] == ["n4", "n4"]
 
 
@@ -59,6 +62,6 @@ def test_failovers(cluster: HaCluster) -> None:
     cluster.run(55)
     assert (cluster.vm().node, cluster.vm("db").node) == ("n4", "n1")
     with pytest.raises(BlixardError, match=f"{REFUSAL}.*force overrides"):
-        plan_failover(cluster.state, cluster.vm("db"), host_is_off=True)
+        plan_failover(cluster.state, cluster.vm("db"), node="", host_is_off=True, force=False)
     cluster.report_health("n2")
     assert cluster.seconds_until_failover("db") == 1

@@ -189,7 +189,8 @@ async def test_labels_and_groups_match_only_within_the_tenant(node: InProcessNod
     await put(node, "web")
     await node.apply(image="tiny", nics=NAT, labels={"role": "web"}, security_groups=("web",))
     assert not (await put(node, ingress=rules)).warnings
-    assert len((await put(node, "theirs", "acme", ingress=rules)).warnings) == 2
+    theirs = await put(node, "theirs", "acme", ingress=rules)
+    assert sum("matches nothing" in warning for warning in theirs.warnings) == 2
     selected = node.backend.security_groups.policy().selected
     assert selected["default", "web"] == (node.vm("web1").spec.nics[0].mac,)
     assert selected["acme", "web"] == ()

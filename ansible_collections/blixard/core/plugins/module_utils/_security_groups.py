@@ -22,14 +22,14 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if params["state"] == "absent":
         result = delete(client, "security group", "SecurityGroupService/DeleteSecurityGroup", params, check_mode)
         return dict(result, group=None)
-    spec = {field: params[field] for field in ("name", "description") if params[field] is not None}
+    spec = {field: params[field] for field in ("name", "description", "allowed_addresses") if params[field] is not None}
     for field in ("ingress", "egress"):
         if params[field] is not None:
             spec[field] = [_rule(rule, f"{field}[{index}]") for index, rule in enumerate(params[field])]
     request = {"spec": spec, "update_mask": list(spec), "tenant": params["tenant"] or "", "dry_run": check_mode}
     reply = client.call("SecurityGroupService/SetSecurityGroup", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
-    return dict(result, group=reply["group"])
+    return dict(result, group=reply["group"], warnings=reply.get("warnings", []))
 
 
 def info(client: Client, params: dict) -> dict:
@@ -41,6 +41,7 @@ def info(client: Client, params: dict) -> dict:
 
 def _rule(options: dict, field: str) -> dict:
     for key, value in options.items():
-        if value == "":  # as from an empty variable, which must not open the VM to everything
+        # An empty variable must not open the VM to everything.
+        if value == "" and key != "description":
             raise ApiError("invalid_argument", "must not be empty: omit the option to match all", field=f"{field}.{key}")
-    return {key: value for key, value in options.items() if value is not None}
+    return {key: value for key, value in options.items() if value}

@@ -113,6 +113,10 @@ network:
     vms:
       description: Number of VMs that have an interface on the network.
       type: int
+    unavailable:
+      description: The reason of each node that has reported that it cannot provide the network, by node.
+      type: dict
+      version_added: "0.14.0"
 msg:
   description: A short summary.
   type: str
@@ -125,6 +129,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import NETWORK
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._networks import ensure

@@ -39,14 +39,15 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
+        description: >-
+          V(tcp), V(udp), V(icmp), V(gre), V(esp), V(ospf), V(vrrp), V(sctp), an IP protocol number, or V(any).
+          V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
         description: >-
-          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
-          all ports.
+          The destination port, a service such as V(ssh) or V(https), a range such as V(8000-8099), or a list of
+          these. Requires TCP or UDP. By default, all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
@@ -56,20 +57,31 @@ options:
           The other side is a VM of the group's tenant with this label, such as V(role=web), on the same network.
           Cannot be combined with an address.
         type: str
+      group:
+        description: >-
+          The other side is a VM of the group's tenant in this security group, on the same network. Cannot be
+          combined with an address or a label.
+        type: str
+        version_added: "0.14.0"
+      description:
+        description: A description of the rule.
+        type: str
+        version_added: "0.14.0"
   egress:
     description: All rules for outgoing connections. A VM may open any connection, unless one of its groups has such a rule.
     type: list
     elements: dict
     suboptions:
       protocol:
-        description: The protocol. V(icmp) includes ICMPv6. V(all) means V(any).
+        description: >-
+          V(tcp), V(udp), V(icmp), V(gre), V(esp), V(ospf), V(vrrp), V(sctp), an IP protocol number, or V(any).
+          V(icmp) includes ICMPv6. V(all) means V(any).
         type: str
-        choices: [any, tcp, udp, icmp, all]
         default: any
       ports:
         description: >-
-          The destination port, a range such as V(8000-8099), or a list of these. Requires TCP or UDP. By default,
-          all ports.
+          The destination port, a service such as V(ssh) or V(https), a range such as V(8000-8099), or a list of
+          these. Requires TCP or UDP. By default, all ports.
         type: str
       address:
         description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
@@ -79,6 +91,23 @@ options:
           The other side is a VM of the group's tenant with this label, such as V(role=web), on the same network.
           Cannot be combined with an address.
         type: str
+      group:
+        description: >-
+          The other side is a VM of the group's tenant in this security group, on the same network. Cannot be
+          combined with an address or a label.
+        type: str
+        version_added: "0.14.0"
+      description:
+        description: A description of the rule.
+        type: str
+        version_added: "0.14.0"
+  allowed_addresses:
+    description: >-
+      All IPv4 addresses and subnets that the group's VMs may use besides their assigned addresses, such as a
+      floating address.
+    type: list
+    elements: str
+    version_added: "0.14.0"
 attributes:
   check_mode:
     support: full
@@ -104,6 +133,14 @@ EXAMPLES = r"""
       - {protocol: tcp, ports: "5432", label: role=web}
       - {protocol: tcp, ports: "22", address: 10.0.0.0/24}
 
+- name: Let load balancers share an address with keepalived
+  blixard.core.blixard_security_group:
+    name: lb
+    allowed_addresses: [10.20.0.100]
+    ingress:
+      - {protocol: vrrp, group: lb, description: keepalived}
+      - {protocol: tcp, ports: https}
+
 - name: Remove a security group
   blixard.core.blixard_security_group:
     name: db
@@ -117,7 +154,7 @@ group:
   returned: success
   contains:
     spec:
-      description: The group's name, description and rules.
+      description: The group's name, description, rules and allowed addresses.
       type: dict
       sample: {name: web, description: "", ingress: [{protocol: tcp, ports: "443", address: "", label: ""}], egress: []}
     tenant:
@@ -138,6 +175,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import SECURITY_GROUP
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._security_groups import ensure

@@ -54,6 +54,7 @@ _RULE = {
     **_refuse("the rule allows all ports", "ports"),
     **_refuse("the rule is not restricted to an address", "address"),
     **_refuse("the rule is not restricted to the VMs with a label", "label"),
+    **_refuse("the rule is not restricted to the VMs in a group", "group"),
 }
 
 WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
@@ -92,6 +93,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "SECURITY_GROUP": {
         **_TENANT,
         **_warn("an existing group keeps all its ingress rules", "ingress"),
+        **_warn("an existing group keeps all its allowed addresses", "allowed_addresses"),
         **_refuse("a new group allows all outgoing connections", "egress"),
         **_below("ingress", _RULE),
         **_below("egress", _RULE),
@@ -158,7 +160,7 @@ def _check(table: Mapping[str, Widening], args: Mapping, parent_path: str, paren
                 raise ApiError("invalid_argument", message, field=field)
             yield f"{field}: {message}"
         for child_field, child in _children(field, value):
-            if path in _RULE_LISTS and not child:
+            if path in _RULE_LISTS and set(child) <= {"description"}:
                 message = "an empty rule would allow everything. Write protocol: any if this is intended"
                 raise ApiError("invalid_argument", message, field=child_field)
             yield from _check(table, child, f"{path}.", f"{child_field}.")
