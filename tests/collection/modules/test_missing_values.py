@@ -37,7 +37,7 @@ HARMLESS = {
     "NODE_INFO": "usage",
     "POLICY": "text",
     "POOL": "path shared plain_directory",
-    "SECURITY_GROUP": "description",
+    "SECURITY_GROUP": "description ingress.description egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
