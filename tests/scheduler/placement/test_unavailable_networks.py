@@ -54,7 +54,7 @@ def test_migrations_and_drains(cluster: HaCluster) -> None:
     for name in ("web", "db"):
         cluster.report(name, VmState.STOPPED)  # the model has no CPUs for a live migration
     drain = plan_drain(cluster.state, "n1", BatchOptions(), all_vms=True)
-    assert [step.target for step in drain.body.operation.steps] == ["n4", "n4"]
+    assert [step.target for step in drain.body.operation.plan.steps] == ["n4", "n4"]
 
 
 def test_failovers(cluster: HaCluster) -> None:

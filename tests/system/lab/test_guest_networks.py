@@ -112,3 +112,13 @@ def test_a_host_with_a_small_mtu_is_no_migration_target(env: LabEnvironment) -> 
         migrate(env, "node2")
     host.run("ip", "link", "set", uplink, "mtu", "1500")
     wait_until(lambda: not client.network("red").unavailable, "node2 has recovered")
+
+
+def test_a_definition_without_an_mtu_gets_it_at_the_next_start(env: LabEnvironment) -> None:
+    client, host = env.client(), env.hosts["node1"]
+    client.stop_vm("db", force=True)
+    client.wait_vm("db", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
+    host.run("sh", "-c", "virsh dumpxml db | grep -v '<mtu' | virsh define /dev/stdin")
+    client.start_vm("db")
+    client.wait_vm("db", [WaitCondition.RUNNING], timeout_seconds=SECONDS)
+    assert "<mtu size='1450'/>" in host.run("virsh", "dumpxml", "db")
