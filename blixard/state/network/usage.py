@@ -10,11 +10,11 @@ from collections.abc import Collection, Iterable
 
 from blixard.model.errors import Code
 from blixard.model.network import NetworkKind
+from blixard.model.replicated.health import HEALTHY
 from blixard.model.replicated.members import has_tcp_path
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.nodes.health import health_of
 from blixard.state.outcome import Refused
 
 
@@ -33,7 +33,7 @@ def networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
 
 def working_networks_on(state: ClusterState, node: NodeRecord) -> tuple[str, ...]:
     """Return the networks that a node offers, and has not reported as unavailable."""
-    unavailable = health_of(state, node.name).networks
+    unavailable = state.health.get(node.name, HEALTHY).networks
     return tuple(name for name in networks_on(state, node) if name not in unavailable)
 
 
@@ -56,7 +56,7 @@ def unavailable_nodes(state: ClusterState, network: str) -> dict[str, str]:
 
 def unavailable_reason(state: ClusterState, node: str, nics: Iterable[NicSpec]) -> str:
     """Return why a node cannot provide the network of one of the interfaces, or ''."""
-    problems = health_of(state, node).networks
+    problems = state.health.get(node, HEALTHY).networks
     for nic in nics:
         if problem := problems.get(nic.network):
             return f"network {nic.network} is unavailable on node {node}, because {problem}"
