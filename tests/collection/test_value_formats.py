@@ -239,12 +239,20 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         {"API": zone_name},
     ),
     (
-        {"TCP": "tcp", "any": "any", "all": "any"},
+        {
+            "0": Rejected("is not one of"),
+            "vrrp": "vrrp",
+            "112": "vrrp",
+            "TCP": "tcp",
+            "any": "any",
+            "all": "any",
+        },
         {"API": lambda text: normalize_rules([SecurityRule(protocol=text)], "")[0].protocol},
     ),
     (
         {
             "80,443": ("80", "443"),
+            "ssh,https": ("22", "443"),
             **dict.fromkeys(("8000-8099", "8000:8099"), ("8000-8099",)),
             **dict.fromkeys(("0-65535", "-1"), ("",)),
             **dict.fromkeys(("80 443", "80,"), Rejected("is not a port")),
