@@ -205,6 +205,8 @@ VM_RETENTION_LEVEL = 19
 """Feature level from which deleted VMs can be retained and undeleted."""
 DELETION_PROTECTION_LEVEL = 19
 """Feature level that adds deletion protection for VMs and volumes."""
+EXTENDED_RULES_LEVEL = 19
+"""Feature level that adds allowed addresses, and further rule fields, to security groups."""
 NODE_HEALTH_LEVEL = 19
 """Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
 SNAPSHOT_DISKS_LEVEL = 19

@@ -38,7 +38,7 @@ HARMLESS = {
     "NODE_INFO": "usage",
     "POLICY": "text",
     "POOL": "path shared plain_directory",
-    "SECURITY_GROUP": "description",
+    "SECURITY_GROUP": "description ingress.description egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
@@ -64,6 +64,7 @@ REFUSED = {
     "NETWORK": "tenant vlan",
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "
+    "ingress.group egress.group "
     "egress.protocol egress.ports egress.address egress.label",
     "TOKEN": "tenants ttl",
     "VM": "security_groups",
