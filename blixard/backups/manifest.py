@@ -176,7 +176,8 @@ def read_head(
         names = (backup.name, backup.tenant, backup.node, *backup.volumes)
         for name in (*names, *filter(None, [backup.schedule])):
             validate.vm_name(name)
-        validate.image_reference(backup.image)
+        if backup.image:
+            validate.image_reference(backup.image)
         validate.text("cluster_id", backup.cluster_id, 64)
         validate.SPEC["labels"].check(backup.labels, "labels")
     except BlixardError as error:

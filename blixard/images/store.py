@@ -21,6 +21,7 @@ from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
+from blixard.images.blobs.empty_base import create_if_empty_base
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout, check_sha256, set_marker
 from blixard.images.blobs.locks import ImageLocks
@@ -279,6 +280,7 @@ class ImageStore:
             image is marked as damaged.
         """
         path, damage_marker = self.path(sha256), self._layout.damage_marker(sha256)
+        await create_if_empty_base(path)
         async with self._locks.hold(path):
             if await in_thread(damage_marker.exists):
                 raise BlixardError(

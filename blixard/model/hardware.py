@@ -44,5 +44,18 @@ class GuestClock(StrEnum):
     LOCAL = "local"  # the host's time zone, as Windows expects
 
 
+class BootDevice(StrEnum):
+    """An entry of a VM's boot order."""
+
+    DISK = "disk"  # the root disk
+    CDROM = "cdrom"  # the first CD-ROM drive
+    NETWORK = "network"  # the first network interface
+
+
+DEFAULT_BOOT_ORDER = (BootDevice.DISK, BootDevice.CDROM)
+
+HOST_CPU_MODEL = "host"
+"""The value of `VmSpec.cpu_model` that gives a guest its host's CPU with all features."""
+
 FIELDS = ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers")
 """The fields of VmSpec that were added in feature level 11 (HARDWARE_LEVEL)."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 
@@ -28,7 +30,12 @@ class HostCpu(Value, frozen=True):
 
 
 class HostOffer(Value, frozen=True):
-    """The CPU and the versioned QEMU machine types (`machines`) that a host offers to guests."""
+    """The CPU and the versioned QEMU machine types (`machines`) that a host offers to guests.
+
+    `cpu_models` are the named models for which the host has every feature, sorted. The field is
+    UNSET before CPU_MODELS_LEVEL.
+    """
 
     machines: tuple[str, ...]
     cpu: HostCpu
+    cpu_models: tuple[str, ...] | UnsetType = UNSET

@@ -9,6 +9,13 @@ from blixard.model.base import Value
 RESUMED_BYTES_MIN = 4 << 20
 """An interrupted import resumes only if it has received this many bytes. Otherwise it restarts."""
 
+EMPTY_BASE_SHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
+"""The SHA-256 of a file of length 0, which is the base of the root disk of a VM without an image.
+
+Every root disk is therefore an overlay, and the code that copies disks has only one case. No image
+has this hash, because an empty file cannot be imported.
+"""
+
 
 class ImageFormat(StrEnum):
     """Disk formats the store accepts."""
@@ -88,7 +95,8 @@ class Image(Value, frozen=True):
     `size_bytes` is the file size, and `virtual_size_bytes` is the disk size that a guest sees.
     `holders` are the nodes with a verified replica, and `damaged_on` are the holders whose replica
     was later found damaged or missing. `used_by` is the number of VMs that are based on the image
-    or have it in a CD-ROM drive. `placing` specifies which nodes should store it.
+    or have it in a CD-ROM drive. `placing` specifies which nodes should store it. `is_iso` is true
+    for the image of a CD or DVD.
     """
 
     name: str = ""
@@ -106,3 +114,4 @@ class Image(Value, frozen=True):
     placing: Placing = Placing()
     source: SourceFile | None = None
     revision: int = 0
+    is_iso: bool = False

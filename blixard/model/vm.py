@@ -219,6 +219,8 @@ class VmSpec(Value, frozen=True):
     smbios_serial: str = ""
     secure_boot_2023: bool = False
     deletion_protection: bool = False
+    boot_order: tuple[str, ...] = ()
+    cpu_model: str = ""
 
     @property
     def allowed_loss_seconds(self) -> int:

@@ -16,13 +16,15 @@ from msgspec.structs import astuple
 from blixard.model import io_limits
 from blixard.model.base import Value
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
-from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import BootDevice, DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import (
+    CPU_MODELS_LEVEL,
     DELETION_PROTECTION_LEVEL,
     DNS_SERVERS_LEVEL,
     GUEST_IDENTITY_LEVEL,
+    INSTALLATION_LEVEL,
     POOLS_LEVEL,
     RATE_LIMITS_LEVEL,
     SECURITY_GROUPS_LEVEL,
@@ -79,6 +81,7 @@ class Kind(StrEnum):
     IMAGE = "image"
     POOL = "pool"
     SECURITY_GROUP = "security_group"
+    BOOT_DEVICE = "boot_device"
 
 
 class Group(StrEnum):
@@ -215,13 +218,13 @@ FIELDS: tuple[Field, ...] = (
         help=(
             "Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version "
             "selects the newest version that belongs to the VM's tenant or is shared, at the time "
-            "the VM is created."
+            "the VM is created. A new VM without an image gets an empty root disk, and needs a "
+            "disk size and either a CD-ROM or network boot."
         ),
         example="tiny-debian:1",
         change=Change.NEVER,
-        minimum=1,
+        default_text="no image",
         maximum=160,
-        required=True,
         group=Group.STORAGE,
         kind=Kind.IMAGE,
     ),
@@ -382,7 +385,7 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.CHOICE,
         help=(
             "Graphical display of the guest: none or vnc. The display is accessible only through "
-            "the cluster."
+            "the cluster. A new VM without an image gets vnc by default."
         ),
         example="vnc",
         change=Change.REBOOT,
@@ -453,8 +456,8 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.STRING,
         help=(
             "Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO "
-            "file). Empty: no disc. The guest boots from the disc if its root disk is not "
-            "bootable."
+            "file). Empty: no disc. By default, the guest boots from the disc if its root disk "
+            "is not bootable."
         ),
         example="debian-netinst:13.1",
         change=Change.LIVE,
@@ -996,6 +999,40 @@ FIELDS: tuple[Field, ...] = (
         module_notes="To delete a protected VM, set V(false) in an earlier task.",
         takes_effect="immediately; see [deletion protection](undelete.md#deletion-protection)",
         label="Deletion protection",
+    ),
+    Field(
+        name="boot_order",
+        type=FieldType.NAME_LIST,
+        help=(
+            "Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or "
+            "network (PXE on the first interface). An empty list selects the default."
+        ),
+        example="[disk, network]",
+        change=Change.REBOOT,
+        default_text="disk, then cdrom",
+        maximum=len(BootDevice),
+        since_level=INSTALLATION_LEVEL,
+        group=Group.HARDWARE,
+        kind=Kind.BOOT_DEVICE,
+        version_added="0.14.0",
+    ),
+    Field(
+        name="cpu_model",
+        type=FieldType.STRING,
+        help=(
+            "CPU that the guest sees: a named model such as EPYC-Rome, or host for the host's CPU "
+            "with all features. The VM runs only on nodes that support the model. Empty: the "
+            "cluster's CPU baseline."
+        ),
+        example="EPYC-Rome",
+        change=Change.REBOOT,
+        default="",
+        maximum=63,
+        since_level=CPU_MODELS_LEVEL,
+        group=Group.CPU_AND_MEMORY,
+        pattern="[A-Za-z0-9][A-Za-z0-9_.-]*",
+        version_added="0.14.0",
+        module_notes="C(blixard cluster platform --cpu-models) lists the models.",
     ),
 )
 

@@ -16,6 +16,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend, DiskWriter
 from blixard.hypervisor.disks.overlay import read_header
+from blixard.images.blobs.empty_base import create_if_empty_base
 from blixard.replication.checksums import ChecksumFile
 from blixard.replication.index import ROOT_DISK_KEY, ReplicaCheckpoint, checksum_file
 from blixard.replication.pieces import Piece
@@ -79,6 +80,7 @@ class ReplicaDisks:
     @asynccontextmanager
     async def open_disks(self, point: ReplicaCheckpoint) -> AsyncIterator[OpenDisks]:
         """Open the disks. Writes are durable once the context exits without an error."""
+        await create_if_empty_base(self.image_path(point.image))
         async with AsyncExitStack() as stack:
             yield OpenDisks(self, point, stack)
 
@@ -92,6 +94,7 @@ class ReplicaDisks:
             path = self.directory / checksum_file(point.disks[key].file)
             return ChecksumFile(path, self._image_bytes(point) if key == ROOT_DISK_KEY else 0)
 
+        await create_if_empty_base(self.image_path(point.image))
         checksums = await in_thread(open_file, undo=ChecksumFile.close)
         try:
             yield checksums

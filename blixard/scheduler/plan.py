@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -146,10 +146,6 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
     if desired.clone_of:
         return clones.plan_clone(state, desired)
-    if "image" not in desired.given:
-        raise invalid(
-            "spec.image", f"missing: required because VM {desired.spec.name} does not exist yet"
-        )
     draft = new_vm.draft_record(state, desired)
     if desired.on_node:
         planned = new_vm.plan_create(state, desired, draft, desired.on_node)
@@ -157,7 +153,7 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
             node=desired.on_node, verdict=Verdict.CHOSEN, reason="requested by name"
         )
         return replace(planned, nodes=(chosen,))
-    if not replica_nodes_of(state, state.images[draft.image].sha256):
+    if draft.image and not replica_nodes_of(state, state.images[draft.image].sha256):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"no node has a replica of image {draft.image}: import the same file again as "

@@ -38,7 +38,7 @@ from blixard.model.replicated.records import (
     TokenRecord,
     VmRecord,
 )
-from blixard.model.replicated.stored_spec import stored, stored_rules
+from blixard.model.replicated.stored_spec import stored, stored_image, stored_rules
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
@@ -137,7 +137,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             clock_ms=state.clock_ms,
             nodes=sorted(state.nodes.values(), key=lambda node: node.name),
             vms=sorted(_interruptible_list(state.vms.values()), key=lambda vm: vm.uuid),
-            images=sorted(state.images.values(), key=lambda image: image.key),
+            images=[stored_image(state.images[key]) for key in sorted(state.images)],
             tokens=sorted(state.tokens.values(), key=lambda token: token.id),
             results=[state.results[request_id] for request_id in state.result_order],
             evicted_ms=state.evicted_ms,

@@ -71,6 +71,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.migration.operations import advance_migration, begin_migration, migration_record
 from tests.support.network.web_server import file, web_server
 from tests.support.vm.backups import create_known_backup
+from tests.support.vm.installer import installer_iso
 
 
 @contextlib.asynccontextmanager
@@ -126,12 +127,23 @@ async def run_scenarios(node: InProcessNode) -> None:
     await full_nodes(node)
     await groups(node)
     await hardware(node)
+    await installation(node)
     await image_streaming(node)
     await dns_servers(node)
     await guest_identity(node)
     await schedules(node)
     await drains(node)
     await membership(node)
+
+
+async def installation(node: InProcessNode) -> None:
+    """Start a VM that has an ISO, a boot order and a CPU model, but no image."""
+    await node.upload(installer_iso(b""), name="installer")
+    settings = {"cdrom": "installer", "boot_order": ("cdrom", "disk"), "cpu_model": "fake"}
+    await node.apply("installed", disk_mib=8, on_node="n1", state=DesiredState.STARTED, **settings)
+    await node.wait("installed", WaitCondition.RUNNING)
+    await node.apply("installed", state=DesiredState.ABSENT, force=True)
+    await node.wait("installed", WaitCondition.ABSENT)
 
 
 async def live_changes(node: InProcessNode) -> None:

@@ -60,6 +60,7 @@ _KIND_ARGUMENTS: dict[Kind, dict[str, Any]] = {
     Kind.IMAGE: {"metavar": "IMAGE", "autocompletion": image_references},
     Kind.POOL: {"metavar": "POOL", "autocompletion": pool_names},
     Kind.SECURITY_GROUP: {"metavar": "GROUP"},
+    Kind.BOOT_DEVICE: {"metavar": "DEVICE"},
 }
 _METAVARS = {FieldType.STRING: "TEXT", FieldType.INTEGER: "N", FieldType.NAME_LIST: "NAME"}
 _BY_PARAMETER = {field.flag_name.replace("-", "_"): field for field in SETTINGS}
@@ -143,7 +144,7 @@ def _names(texts: list[str]) -> tuple[str, ...]:
 
 
 # For commands that read a setting themselves, or accept only a few settings.
-ImageName = Annotated[str, _option("image")]
+ImageName = Annotated[str | None, _option("image")]
 Vcpus = Annotated[int | None, _option("vcpus")]
 Memory = Annotated[int | None, _option("memory_mib")]
 Disk = Annotated[int | None, _option("disk_mib")]
@@ -255,6 +256,6 @@ def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, .
     The daemon cannot tell such a field from an omitted one, so it would replace the value with the
     preset for the guest OS. To prevent that, the request that creates the VM lists these fields.
     """
-    if spec.os is GuestOs.OTHER and not spec.secure_boot:
+    if spec.image and spec.os is GuestOs.OTHER and not spec.secure_boot:
         return ()
     return tuple(name for name in mask if getattr(spec, name) == BY_NAME[name].empty)

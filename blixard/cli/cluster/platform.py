@@ -26,6 +26,10 @@ async def platform(
         bool,
         typer.Option("--dry-run", help="With --raise: show the new baseline. Change nothing."),
     ] = False,
+    cpu_models: Annotated[
+        bool,
+        typer.Option("--cpu-models", help="List the CPU models that a VM can select, by node."),
+    ] = False,
 ) -> None:
     """Show or raise the CPU baseline for new VMs.
 
@@ -47,7 +51,16 @@ async def platform(
     reply = await (client.raise_platform(dry_run=dry_run) if higher else client.platform())
     if higher and not reply.changed:
         session.print_note("the platform is unchanged: the nodes have no newer baseline in common")
-    session.show(reply, lambda: "" if session.settings.quiet else _details(reply))
+    view = _model_table if cpu_models else _details
+    session.show(reply, lambda: "" if session.settings.quiet else view(reply))
+
+
+def _model_table(reply: PlatformReply) -> str:
+    nodes: dict[str, list[str]] = {}
+    for member in reply.members:
+        for model in member.cpu_models:
+            nodes.setdefault(model, []).append(member.node)
+    return table(("MODEL", "NODES"), ((model, ", ".join(nodes[model])) for model in sorted(nodes)))
 
 
 def _details(reply: PlatformReply) -> str:

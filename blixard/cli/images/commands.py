@@ -31,7 +31,7 @@ async def list_(
     ] = "",
     tenant: TenantFilter = "",
 ) -> None:
-    """List images.
+    """List images: first the disk images, then the ISO files.
 
     Examples:
         blixard image list --name debian

@@ -194,7 +194,8 @@ def vm_line(vm: Vm) -> str:
 
 
 def image_table(images: Sequence[Image]) -> str:
-    """Format images as a table."""
+    """Format images as a table, with the ISO files last."""
+    images = sorted(images, key=lambda image: image.is_iso)
     headers = ("NAME", "VERSION", "FORMAT", "SIZE", "DISK", "VMS", "SHA256", "STATE")
     return tenant_table(
         headers,
@@ -202,7 +203,7 @@ def image_table(images: Sequence[Image]) -> str:
             (
                 image.name,
                 image.version,
-                image.format.value,
+                _format_name(image),
                 format_bytes(image.size_bytes),
                 format_bytes(image.virtual_size_bytes),
                 str(image.used_by),
@@ -213,6 +214,10 @@ def image_table(images: Sequence[Image]) -> str:
         ),
         (image.tenant for image in images),
     )
+
+
+def _format_name(image: Image) -> str:
+    return "iso" if image.is_iso else image.format.value
 
 
 def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
@@ -227,7 +232,7 @@ def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
             ("version", image.version),
             ("tenant", image.tenant),
             ("sha256", image.sha256),
-            ("format", image.format.value),
+            ("format", _format_name(image)),
             *_source_rows(image),
             ("size", format_bytes(image.size_bytes)),
             ("disk", format_bytes(image.virtual_size_bytes)),

@@ -29,6 +29,7 @@ from blixard.cli.vm import cloud_init
 from blixard.cli.vm.dry_run import show_placement
 from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
+from blixard.model.hardware import BootDevice
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
@@ -47,7 +48,7 @@ async def create(
     session: Session,
     /,
     name: NewName,
-    image: vm_fields.ImageName,
+    image: vm_fields.ImageName = None,
     label: vm_fields.Labels = None,
     ssh_key: cloud_init.SshKeys = None,
     user: cloud_init.User = "",
@@ -85,7 +86,7 @@ async def create(
     ] = False,
     **settings: Any,
 ) -> None:
-    """Create a VM from an image and start it.
+    """Create a VM from an image or an empty disk, and start it.
 
     The scheduler chooses a node, which fetches the image if necessary. Use --no-start to leave the
     VM stopped.
@@ -94,8 +95,9 @@ async def create(
         blixard vm create web1 --image debian:12 --ssh-key ~/.ssh/id_ed25519.pub
         blixard vm create db1 --image debian:12 --vcpus 4 --memory 8GiB --copies 1
         blixard vm create web2 --image debian:12 --nic network=nat,forward=2222:22
+        blixard vm create desk1 --cdrom debian-netinst:13 --disk 32GiB
     """
-    session.vm, session.image = name, image
+    session.vm, session.image = name, image or ""
     spec, mask = vm_fields.spec_from_options(
         name=name,
         image=image,
@@ -107,6 +109,12 @@ async def create(
         protect=replication_views.replication_settings(copies, copy_every),
         **vm_fields.setting_values(settings),
     )
+    can_install = spec.disk_mib and (spec.cdrom or BootDevice.NETWORK in spec.boot_order)
+    if not image and not can_install:
+        raise typer.BadParameter(
+            "missing: give an image, or --disk with --cdrom or with '--boot-order disk,network'",
+            param_hint="--image",
+        )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
         await show_placement(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)

@@ -123,10 +123,15 @@ class NodeRegistration:
             await self._propose(c.PutNode(node=compatible))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:
-        """Store the node's complete record once all members have been upgraded.
+        """Store more of the node's record as the feature level rises, until the record is complete.
 
         Until then, `_put_record` omits the fields that members with an older version cannot read.
         """
+        stored = record_for_level(record, self._state().level)
         async for _ in self._consensus.watch():
-            if record_for_level(record, self._state().level) == record:
-                return await retry_until_committed(partial(self._put_record, record))
+            compatible = record_for_level(record, self._state().level)
+            if compatible != stored or compatible == record:
+                await retry_until_committed(partial(self._put_record, record))
+                stored = compatible
+            if stored == record:
+                return

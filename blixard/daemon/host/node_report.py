@@ -15,6 +15,7 @@ from blixard.hypervisor.contract.backend import Backend, HostFacts
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import (
     ADDRESSES_LEVEL,
+    CPU_MODELS_LEVEL,
     FEATURE_LEVEL,
     PLATFORM_LEVEL,
     SHARING_LEVEL,
@@ -72,6 +73,8 @@ def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
     """
     if level < PLATFORM_LEVEL:
         record = replace(record, offer=msgspec.UNSET)
+    if level < CPU_MODELS_LEVEL and record.offer:
+        record = replace(record, offer=replace(record.offer, cpu_models=msgspec.UNSET))
     if level < ADDRESSES_LEVEL:
         record = replace(record, nat_subnet=msgspec.UNSET, mtus=msgspec.UNSET)
     return record if level >= SHARING_LEVEL else replace(record, image_sharing=msgspec.UNSET)

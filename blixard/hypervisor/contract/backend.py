@@ -119,6 +119,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param machine: the running guest's machine type; '' while off.
     :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
         type) that the guest booted with; 0 for none.
+    :param cpu_model: the `Domain.cpu_model` that the guest booted with; '' while off.
     :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
     :param other_accelerator: the persistent definition was written for a different accelerator (KVM
         or TCG) than the backend now uses.
@@ -149,6 +150,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     keeps_name: bool = False
     machine: str = ""
     platform: int = 0
+    cpu_model: str = ""
     leased: Mapping[str, str] = {}
     other_accelerator: bool = False
     streaming: bool = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from blixard.hypervisor.contract.io_limits import IoLimits
-from blixard.model.hardware import DiskBus, GuestClock, NicModel
+from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice, DiskBus, GuestClock, NicModel
 from blixard.model.platform import GuestCpu
 from blixard.model.vm import USER_NETWORK, Firmware, Graphics
 
@@ -117,6 +117,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param smbios_uuid: the system UUID that the guest sees; '' for `uuid`.
     :param secure_boot_2023: whether a boot adds Microsoft's 2023 certificates to an existing
         variable store.
+    :param cpu_model: a named model or ``host``, which replaces the CPU of `platform`; '' for none.
     """
 
     uuid: str
@@ -147,6 +148,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     smbios_uuid: str = ""
     smbios_serial: str = ""
     secure_boot_2023: bool = False
+    boot_order: tuple[BootDevice, ...] = DEFAULT_BOOT_ORDER
+    cpu_model: str = ""
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

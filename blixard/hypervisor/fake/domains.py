@@ -52,6 +52,7 @@ FACTS = HostFacts(
     offer=HostOffer(
         machines=(MACHINE,),
         cpu=HostCpu(vendor="fake", model="fake", features=("fake",), models=("fake",)),
+        cpu_models=("fake",),
     ),
 )
 
@@ -239,6 +240,7 @@ def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: boo
         reverting=record.reverting,
         machine="" if not active else MACHINE if platform is None else platform.machine,
         platform=platform.number if active and platform is not None else 0,
+        cpu_model=booted.cpu_model if active else "",
         leased=leases(booted.nics, networks) if active else {},
         keeps_name=not active and record.domain.overlay.is_streamed,
         streaming=record.domain.overlay.is_streamed,

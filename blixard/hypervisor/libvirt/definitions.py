@@ -183,6 +183,7 @@ class DefinitionCache:
             revision=mark.revision,
             boot_revision=mark.boot_revision,
             platform=mark.platform,
+            cpu_model=mark.cpu_model,
             addresses=mark.addresses,
             reverting=recorded_revert(domain),
             vcpus=vcpus,

@@ -24,6 +24,7 @@ from pathlib import Path
 from blixard.fileio.sync import sync_directory
 from blixard.images.formats.manifest import HashKind
 from blixard.model.errors import invalid
+from blixard.model.image import EMPTY_BASE_SHA256
 
 _SHA256 = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
@@ -89,7 +90,8 @@ class Layout:
 
     def find_images(self) -> list[Path]:
         """Return the paths of all images, ordered by hash. Blocking; raises OSError."""
-        return sorted(path for path in self.images.glob("??/*") if _SHA256.fullmatch(path.name))
+        files = (path for path in self.images.glob("??/*") if _SHA256.fullmatch(path.name))
+        return sorted(path for path in files if path.name != EMPTY_BASE_SHA256)
 
     def create_directories(self) -> None:
         """Create the directories and set their modes, whatever the umask. Raises OSError."""

@@ -12,7 +12,11 @@ from blixard.images.blobs import manifests
 from blixard.images.blobs.layout import Layout
 from blixard.images.formats.detect import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import ImageFormat, SourceFile
+from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, SourceFile
+
+# The identifier in a disc's first volume descriptor: ISO 9660 (ECMA-119), or UDF alone (ECMA-167).
+_DISC_IDENTIFIERS = (b"CD001", b"BEA01")
+_DISC_IDENTIFIER_OFFSET = 16 * 2048 + 1
 
 
 class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,6 +38,7 @@ class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     virtual_size_bytes: int
     manifest_digest: str = ""
     source: SourceFile | None = None
+    is_iso: bool = False
 
 
 def describe(
@@ -61,7 +66,12 @@ def describe(
         allocated_bytes=file_stat.st_blocks * 512,
         format=format_info.format,
         virtual_size_bytes=format_info.virtual_size_bytes,
+        is_iso=format_info.format is ImageFormat.RAW and _is_iso(fd),
     )
+
+
+def _is_iso(fd: int) -> bool:
+    return os.pread(fd, 5, _DISC_IDENTIFIER_OFFSET) in _DISC_IDENTIFIERS
 
 
 def read(layout: Layout, path: Path) -> StoredImage | None:
@@ -69,6 +79,8 @@ def read(layout: Layout, path: Path) -> StoredImage | None:
 
     :raises BlixardError: INTERNAL if the image's header is damaged.
     """
+    if path.name == EMPTY_BASE_SHA256:
+        return None
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:

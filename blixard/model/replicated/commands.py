@@ -58,7 +58,7 @@ from blixard.model.replicated.records import (
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
+from blixard.model.replicated.stored_spec import stored, stored_image, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -215,6 +215,10 @@ POOL_RESTORES_LEVEL = 19
 """Feature level from which a restore writes the disks directly into their pools."""
 POOL_REPLICAS_LEVEL = 19
 """Feature level from which a replica can be in a local pool."""
+INSTALLATION_LEVEL = 19
+"""Feature level from which ISO images are marked, and a VM can have no image and a boot order."""
+CPU_MODELS_LEVEL = 19
+"""Feature level from which nodes report their usable CPU models, and a VM can select a model."""
 BACKGROUND_VERIFICATION_LEVEL = 19
 """Feature level from which a promoted replica can be verified after the guest has started."""
 
@@ -934,6 +938,9 @@ _decoder = msgspec.msgpack.Decoder(Command)
 def encode(command: Command) -> bytes:
     """Encode a command for the log (MessagePack)."""
     body = command.body
+    if isinstance(body, PutImage | ImportVm):
+        body = replace(body, image=stored_image(body.image))
+        command = replace(command, body=body)
     if isinstance(body, CreateVm | ImportVm):
         command = replace(command, body=replace(body, vm=stored(body.vm)))
     elif isinstance(body, ChangeVm):

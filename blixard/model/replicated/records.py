@@ -20,7 +20,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
-from blixard.model.image import ImageFormat, Placing, SourceFile
+from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import DiskDamageRecord
@@ -55,6 +55,8 @@ class VmReport(Value, frozen=True):
 
     `streaming` is True while the root disk reads its image over NBD. It is UNSET otherwise (always
     UNSET before STREAMING_LEVEL).
+
+    `cpu_model` is the value of `VmSpec.cpu_model` that the running guest started with, or UNSET.
     """
 
     state: VmState = VmState.CREATING
@@ -70,6 +72,7 @@ class VmReport(Value, frozen=True):
     machine: str | UnsetType = UNSET
     platform: int | UnsetType = UNSET
     streaming: bool | UnsetType = UNSET
+    cpu_model: str | UnsetType = UNSET
 
 
 class Cloning(Value, frozen=True):
@@ -360,10 +363,10 @@ class VmRecord(Value, frozen=True):
     def images(self) -> tuple[tuple[str, str], ...]:
         """The images that the VM needs, as (``NAME:VERSION``, SHA-256) pairs.
 
-        These are its base image, the discs in its CD-ROM drives, and the discs that its snapshots
-        refer to.
+        These are its base image, if it has one, the discs in its CD-ROM drives, and the discs that
+        its snapshots refer to.
         """
-        references = [(self.image, self.image_sha256)]
+        references = [(self.image, self.image_sha256)] if self.image else []
         if not isinstance(self.cdrom_sha256, UnsetType):
             references.append((self.spec.cdrom, self.cdrom_sha256))
         if not isinstance(self.drivers_sha256, UnsetType):
@@ -395,7 +398,7 @@ class ImageRecord(Value, frozen=True):
     placement; UNSET if there is none. `source` has the checksums of the file that was imported; it
     is UNSET if they would only repeat the image's SHA-256. Despite its name, `witnesses` is
     unrelated to Raft. The field lists the first nodes that confirmed `manifest` against their own
-    replica: see `blixard.state.images.witnesses`.
+    replica: see `blixard.state.images.witnesses`. `is_iso` is True or UNSET.
     """
 
     name: str
@@ -412,9 +415,9 @@ class ImageRecord(Value, frozen=True):
     manifest: str | UnsetType = UNSET
     placing: Placing | UnsetType = UNSET
     source: SourceFile | UnsetType = UNSET
-    # This is the 15th field, and no more fit. MessagePack uses a longer header for 16 fields, so
-    # another field would change the encoding of every record.
     witnesses: tuple[str, ...] | UnsetType = UNSET
+    # `stored_spec.stored_image` must know each of the following fields.
+    is_iso: bool | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -443,8 +446,19 @@ class ImageRecord(Value, frozen=True):
 
     @property
     def key(self) -> str:
-        """``NAME:VERSION``, the record's key."""
-        return f"{self.name}:{self.version}"
+        """``NAME:VERSION``, the record's key; '' for `EMPTY_BASE`."""
+        return f"{self.name}:{self.version}" if self.name else ""
+
+
+EMPTY_BASE = ImageRecord(
+    name="",
+    version="",
+    sha256=EMPTY_BASE_SHA256,
+    format=ImageFormat.RAW,
+    size_bytes=0,
+    virtual_size_bytes=0,
+)
+"""Stands for the image of a VM that has none. This record is never in the cluster state."""
 
 
 class LaunchRecord(Value, frozen=True):
@@ -506,6 +520,11 @@ class NodeRecord(Value, frozen=True):
     def cpu(self) -> HostCpu | None:
         """The CPU available to guests; None if not reported."""
         return self.offer.cpu if self.offer else None
+
+    @property
+    def cpu_models(self) -> tuple[str, ...]:
+        """The named CPU models that guests can use on the node; empty if not reported."""
+        return (self.offer.cpu_models or ()) if self.offer else ()
 
     @property
     def shares_images(self) -> bool:

@@ -1,4 +1,4 @@
-"""Converts VM specs and image rules to their stored form, which omits empty newer fields.
+"""Converts VM specs, images and image rules to their stored form, which omits empty newer fields.
 
 Equal states then have the same encoding and digest, whichever version wrote them. A member that
 runs an older version can also read any command that uses no newer field.
@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from blixard.model.image import ImageRules
-from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import VmSpec
 
 _ORIGINAL_FIELD_COUNT = 11
@@ -57,3 +57,19 @@ def stored_rules(rules: ImageRules) -> ImageRules:
 def _struct_type(included: tuple[bool, ...]) -> Any:
     names = compress(VmSpec.__struct_fields__, included)
     return msgspec.defstruct("StoredSpec", [(name, Any) for name in names])
+
+
+_OLDER_IMAGE_FIELDS = ImageRecord.__struct_fields__[:15]
+_OlderImageRecord = msgspec.defstruct("_OlderImageRecord", _OLDER_IMAGE_FIELDS)
+
+
+def stored_image(image: ImageRecord) -> ImageRecord:
+    """Return an image record in the form in which it is encoded.
+
+    A struct with more than 15 fields gets a longer MessagePack header, even if the additional
+    fields are UNSET. A record that does not use those fields must keep its older encoding.
+    """
+    if image.is_iso:
+        return image
+    values = (getattr(image, name) for name in _OLDER_IMAGE_FIELDS)
+    return cast("ImageRecord", _OlderImageRecord(*values))

@@ -21,7 +21,7 @@ class PlatformMember(Value, frozen=True):
     """A node's closest named CPU model and its newest machine type.
 
     `lacks` describes the parts of the cluster's baseline that the node does not support; empty if
-    there are none.
+    there are none. `cpu_models` are the named models that a VM can select on the node.
     """
 
     node: str = ""
@@ -30,6 +30,7 @@ class PlatformMember(Value, frozen=True):
     cpu: str = ""
     machine: str = ""
     lacks: str = ""
+    cpu_models: tuple[str, ...] = ()
 
 
 class GetPlatformRequest(Value, frozen=True):

@@ -16,6 +16,7 @@ from typing import Any
 from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.forward import FORWARDS
+from blixard.model.hardware import BootDevice
 from blixard.model.placement import PlacementSpec
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
 from blixard.model.syntax.parse import MAC_PATTERN
@@ -484,12 +485,24 @@ PROTECT: Mapping[str, Rule] = {
 }
 
 
+_BOOT_DEVICES = [device.value for device in BootDevice]
+
+
+def _check_boot_order(devices: tuple[str, ...], field: str) -> None:
+    for position, device in enumerate(devices):
+        if device not in _BOOT_DEVICES:
+            raise invalid(field, f"{device[:63]!r} is not one of {', '.join(_BOOT_DEVICES)}")
+        if device in devices[:position]:
+            raise invalid(field, f"{device} is listed twice")
+
+
 def _field_rule(row: Field) -> Rule:
     """Return the rule for a row of the field table."""
     if row.name == "name":
         return VM_NAME
-    if row.name == "image":
-        return Rule(image_reference, or_empty(IMAGE_REFERENCE.keywords))
+    if row.kind is Kind.BOOT_DEVICE:
+        items = {"type": "string", "pattern": f"^(?:{'|'.join(_BOOT_DEVICES)})$"}
+        return Rule(_check_boot_order, {"uniqueItems": True, "items": items})
     if row.kind is Kind.IMAGE:
         return optional(IMAGE_REFERENCE)
     if row.kind is Kind.POOL:

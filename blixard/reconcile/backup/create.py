@@ -37,7 +37,7 @@ from blixard.images.blobs.verify import ProgressListener
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.records import EMPTY_BASE, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.requests import BackupJob
@@ -267,7 +267,7 @@ class _BackupJob:
             content = await self._read_image(vm)
         cached_images[key] = content
         state = self._ports.state()
-        record = state.image_by_content(vm.image_sha256)
+        record = state.image_by_content(vm.image_sha256) if vm.image else EMPTY_BASE
         name, _, version = vm.image.partition(":")
         named = state.images.get(vm.image)
         return manifest.Image(

@@ -19,6 +19,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
+from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
 from blixard.model.replicated.records import Outcome
 from blixard.model.transfer import Priority, Transfer
@@ -74,7 +75,10 @@ class ImageReplicas:
         :raises BlixardError: the errors of `hold`.
         """
         async with AsyncExitStack() as stack:
-            await self._run_steps(s.hold_replica(self._ports.node, sha256), stack, _ignore_progress)
+            if sha256 != EMPTY_BASE_SHA256:  # The empty base is never removed.
+                await self._run_steps(
+                    s.hold_replica(self._ports.node, sha256), stack, _ignore_progress
+                )
             yield
 
     @asynccontextmanager
@@ -94,8 +98,8 @@ class ImageReplicas:
         async with AsyncExitStack() as stack:
             # While the cluster's feature level (the version that all nodes support) is below
             # PLACING_LEVEL, there is no command that records a fetched replica. Only an image that
-            # is already on this node can be used.
-            if self._ports.state().level < PLACING_LEVEL:
+            # is already on this node can be used. The empty base is never fetched or recorded.
+            if self._ports.state().level < PLACING_LEVEL or sha256 == EMPTY_BASE_SHA256:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
             await self._run_steps(

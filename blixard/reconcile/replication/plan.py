@@ -88,7 +88,7 @@ def replica_error_after(replica: StandbyRecord, failure: str) -> str:
 
 def lacks_image(state: ClusterState, vm: VmRecord, replica_node: str) -> bool:
     """Return whether the replica node still has to fetch the root disk's base image."""
-    return replica_node not in source_nodes_of(state, vm.image_sha256)
+    return bool(vm.image) and replica_node not in source_nodes_of(state, vm.image_sha256)
 
 
 def replicated_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:

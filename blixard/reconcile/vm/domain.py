@@ -18,6 +18,7 @@ from blixard.hypervisor.contract.backend import (
 )
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
@@ -80,6 +81,8 @@ def build_domain(
         smbios_serial=spec.smbios_serial,
         secure_boot_2023=spec.secure_boot_2023,
         drivers=drivers,
+        boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
+        cpu_model=spec.cpu_model,
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
             disk_iops=spec.disk_limit_iops,

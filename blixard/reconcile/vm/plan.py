@@ -302,6 +302,7 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
         machine=(on and observed.machine) or UNSET,
         platform=(on and observed.platform) or UNSET,
         streaming=observed.streaming or UNSET,
+        cpu_model=(on and observed.cpu_model) or UNSET,
     )
 
 

@@ -118,7 +118,9 @@ def check_takeover(
     """
     if reason := takeover_blocker(state, vm, node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
-    if reason := start_blocker(vm, state.nodes[node], state.platforms):
+    # The restored VM keeps the platform of `vm`, but gets its CPU model from the backup.
+    restored = replace(vm, spec=replace(vm.spec, cpu_model=""))
+    if reason := start_blocker(restored, state.nodes[node], state.platforms):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
     for replica in () if by_id or vm.deleting else newest_replicas(state, vm):
         if replica.taken_at_ms > backup_at_ms:

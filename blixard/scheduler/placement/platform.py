@@ -11,14 +11,17 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import HOST_CPU_MODEL
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
 from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.vm import VmSpec
 from blixard.scheduler.placement import cpu_baseline
 from blixard.scheduler.placement.cpu_baseline import machine_version
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
+from blixard.state.liveness import unreachable_reason
 
 FEATURES_SHOWN = 4
 
@@ -164,11 +167,59 @@ def requested_platform(
     return current.number
 
 
+def supports_cpu_model(node: NodeRecord, model: str) -> bool:
+    """Return whether a guest with this value of `VmSpec.cpu_model` can start on a node."""
+    return model in {"", HOST_CPU_MODEL} or model in node.cpu_models
+
+
+def check_cpu_model(spec: VmSpec, node: NodeRecord) -> None:
+    """Raise FAILED_PRECONDITION if a node does not support a VM's CPU model."""
+    if not supports_cpu_model(node, spec.cpu_model):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {node.name} does not support CPU model {spec.cpu_model}: see 'blixard cluster "
+            "platform --cpu-models'",
+            field="spec.cpu_model",
+        )
+
+
+def cpu_model_warnings(state: ClusterState, record: VmRecord, spec: VmSpec) -> tuple[str, ...]:
+    """Return a warning for each replica on which a VM could not start with its new CPU model."""
+    if spec.cpu_model == record.spec.cpu_model:
+        return ()
+    return tuple(
+        f"node {node.name} does not support CPU model {spec.cpu_model}, so the VM cannot fail "
+        "over to its replica there"
+        for replica in record.kept_standbys
+        if (node := state.nodes.get(replica.node)) and not supports_cpu_model(node, spec.cpu_model)
+    )
+
+
+def without_unavailable_cpu_model(
+    state: ClusterState, spec: VmSpec
+) -> tuple[VmSpec, tuple[str, ...]]:
+    """Reset a saved spec's CPU model if no reachable node supports it. Also return the warnings.
+
+    A backup must remain restorable after the hardware has been lost or replaced.
+    """
+    nodes = (node for node in state.nodes.values() if not unreachable_reason(state, node.name))
+    if not spec.cpu_model or any(supports_cpu_model(node, spec.cpu_model) for node in nodes):
+        return spec, ()
+    warning = f"the VM gets the CPU baseline: no reachable node supports CPU model {spec.cpu_model}"
+    return replace(spec, cpu_model=""), (warning,)
+
+
 def start_blocker(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
     """Return why a stopped VM could not start on `target`; '' if it can.
 
-    The CPU may differ on the target, because a booting guest detects its CPU.
+    Unless the VM names a CPU model, the CPU may differ on the target, because a booting guest
+    detects its CPU.
     """
+    if not supports_cpu_model(target, record.spec.cpu_model):
+        return (
+            f"cpu: node {target.name} does not support CPU model {record.spec.cpu_model}: choose "
+            f"another node, or run blixard vm update {record.name} --cpu-model ''"
+        )
     platform = platforms.get(record.platform or 0)
     if platform is None or platform.machine in target.machines:
         return ""
@@ -233,17 +284,27 @@ def _cpu_blocker(
     target: NodeRecord,
     platforms: Mapping[int, Platform],
 ) -> str:
-    """Check the CPU of the platform that the guest was started with."""
+    """Check the CPU that the guest was started with."""
     assert source.cpu
     assert target.cpu
     cpu = guest_cpu_on(platforms.get(record.report.platform or 0), source)
+    model = record.report.cpu_model
+    if model == HOST_CPU_MODEL:
+        cpu = None
+    elif model:
+        if not supports_cpu_model(target, model):
+            return (
+                f"cpu: {record.name} was started with CPU model {model}, which {target.name} does "
+                "not support: use --offline"
+            )
+        cpu = GuestCpu(model=model, address_bits=0 if cpu is None else cpu.address_bits)
     if cpu is None or _cpu_mismatch(cpu, source.cpu):  # the guest has the host's own CPU
         if _guest_visible_cpu(source.cpu) == _guest_visible_cpu(target.cpu):
             return ""
+        option = "--cpu-model ''" if model else "--platform current"
         return (
             f"cpu: {record.name} uses its host's CPU, and {target.name} has a different CPU: use "
-            f"--offline, or run blixard vm update {record.name} --platform current and restart "
-            "the VM"
+            f"--offline, or run blixard vm update {record.name} {option} and restart the VM"
         )
     if cpu_kind(source) != cpu_kind(target):
         return (

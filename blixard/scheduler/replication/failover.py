@@ -179,7 +179,11 @@ def failover_objections(
         VMs does not keep this VM on that node.
     """
     target = state.nodes[new_vm.node]
-    if vm.location.is_shared and not is_image_available(state, vm.image_sha256, vm.node):
+    if (
+        vm.image
+        and vm.location.is_shared
+        and not is_image_available(state, vm.image_sha256, vm.node)
+    ):
         yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)
     if why := replica_pool_blocker(state, vm, new_vm.node):
         yield Objection(why, "node")

@@ -224,7 +224,7 @@ def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
         spec,
         name=desired.spec.name,
         # Refer to the image by hash: its former name may now belong to another image.
-        image=f"sha256:{source.image_sha256}",
+        image=f"sha256:{source.image_sha256}" if source.image else "",
         cdrom=spec.cdrom if "cdrom" in desired.given else _cdrom_reference(source),
         hostname=spec.hostname if "hostname" in desired.given else "",
         disk_mib=spec.disk_mib or source.spec.disk_mib,
@@ -242,7 +242,7 @@ def _check_image(source: VmRecord, desired: DesiredVm) -> None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"a clone cannot have a different image: it copies the disk of {source.name}, which "
-            f"was created from {source.image}",
+            f"was created from {source.image or 'an empty disk'}",
             field="spec.image",
         )
 

@@ -7,13 +7,14 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.ha import HaMode
+from blixard.model.hardware import BootDevice
 from blixard.model.placement import ANY_NODE, PlacementSpec
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import ImageRecord, VmRecord
+from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, VmRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import stored
-from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
+from blixard.model.vm import DesiredState, Graphics, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
@@ -23,6 +24,7 @@ from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_chec
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import level_blocker
 from blixard.state.pools import disks as pools
 from blixard.state.pools.failover import ha_warnings
 
@@ -40,7 +42,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
             f"VM {desired.spec.name} does not exist yet: only a running VM can be paused",
             field="state",
         )
-    image = find_image(state, desired.spec.image, "spec.image", desired.tenant)
+    image = _root_image(state, desired)
     spec = _with_defaults(state, desired, image)
     spec_checks.check_feature_level(state, spec)
     spec_checks.check_pool(state, spec, desired.tenant)
@@ -67,6 +69,41 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     )
 
 
+def check_boot_source(spec: VmSpec) -> None:
+    """Check that a new VM has an image, or else a disk size and a source to install from.
+
+    Without this check, a request that resizes a misspelled VM would create an empty VM.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    if spec.image:
+        return
+    if not spec.cdrom and BootDevice.NETWORK not in spec.boot_order:
+        raise invalid(
+            "spec.image",
+            f"missing: required because VM {spec.name} does not exist yet; to install onto an "
+            "empty disk instead, give a disk size and a CD-ROM or network boot",
+        )
+    if not spec.disk_mib:
+        raise invalid(
+            "spec.image",
+            f"missing: VM {spec.name} does not exist yet, and needs an image or the size of an "
+            "empty disk",
+        )
+
+
+def _root_image(state: ClusterState, desired: DesiredVm) -> ImageRecord:
+    """Return the image of a new VM's root disk, or EMPTY_BASE."""
+    if "image" in desired.given and desired.spec.image:
+        return find_image(state, desired.spec.image, "spec.image", desired.tenant)
+    if not desired.clone_of and not desired.has_saved_spec:
+        given = {name: getattr(desired.spec, name) for name in desired.given}
+        check_boot_source(replace(VmSpec(name=desired.spec.name), **given))
+    if reason := level_blocker(state, c.INSTALLATION_LEVEL):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.image")
+    return EMPTY_BASE
+
+
 def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_name: str) -> VmPlan:
     """Plan a new VM on the given node.
 
@@ -82,12 +119,19 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
             "the VM gets no generation ID, because not all nodes support it: turn generation_id on "
             "after the upgrade",
         )
-    image = state.images[draft.image]
-    check_image_available(state, image, node_name, "spec.image")
+    if draft.image:
+        image = state.images[draft.image]
+        check_image_available(state, image, node_name, "spec.image")
+        if image.is_iso and not desired.clone_of:
+            warnings += (
+                f"image {image.key} is an ISO file: to install from it, create the VM without an "
+                "image, with this file as its CD-ROM and with a disk size",
+            )
     media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
     spec = media.spec
     node = state.nodes[node_name]
     spec_checks.check_memory_fits(node, spec)
+    platform.check_cpu_model(spec, node)
     if spec.ha is HaMode.RESTART and not desired.has_saved_spec:
         ha_checks.check_cluster(state, node_name)
     nics.check_nics(state, node, None, spec.nics)
@@ -134,6 +178,8 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         for field in FIELDS
         if field.name not in desired.given and field.default is not None
     }
+    if image is EMPTY_BASE and "graphics" not in desired.given:
+        filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
     if _lacks_preset_generation_id(state, desired):
         spec = replace(spec, generation_id=False)
@@ -146,6 +192,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         disk_mib=-(-_disk_bytes(spec, image) // MIB),
         nics=nics.assign_macs(state, spec.name, wanted, ()),
         disks=disks,
+        boot_order=spec.boot_order if "boot_order" in desired.given else (),
         pool=stored_pool_name(spec.pool),
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),

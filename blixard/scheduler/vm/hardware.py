@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import BootDevice, DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, Graphics, VmSpec
 
@@ -49,6 +49,11 @@ def check_devices(spec: VmSpec) -> None:
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
         raise invalid(
             "spec.secure_boot", "requires UEFI: set firmware to uefi, or turn secure_boot off"
+        )
+    if BootDevice.NETWORK in spec.boot_order and not spec.nics:
+        raise invalid(
+            "spec.boot_order",
+            "network boot requires a network interface: add an interface, or change the boot order",
         )
     for position, disk in enumerate(spec.disks):
         if disk.read_only and (disk.bus or spec.disk_bus) is DiskBus.SATA:

@@ -249,6 +249,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         spec_checks.check_network_limit(spec)
         hardware.check_devices(spec)
         ha_checks.check_spec(state, spec)
+    if spec.cpu_model != record.spec.cpu_model:
+        platform.check_cpu_model(spec, state.nodes[record.node])
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
     path_warnings: tuple[str, ...] = ()
@@ -328,6 +330,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *transfer.warnings,
             *_resume_warnings(record, power_change),
             *_placement_warnings(state, record, spec),
+            *platform.cpu_model_warnings(state, record, spec),
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),

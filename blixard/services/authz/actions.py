@@ -114,7 +114,7 @@ def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> It
         )
         for volume in filter(None, (state.volumes.get(restored.name) for restored in body.volumes)):
             yield Action("VolumeService/DeleteVolume", resource_of(volume), implied=True)
-    if body.image.key not in state.images:
+    if body.vm.image and body.image.key not in state.images:
         image_methods = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
         yield Action(image_methods.get(called, UPLOAD_IMAGE), resource_of(body.image), implied=True)
 
@@ -416,7 +416,7 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
                 yield Action("VmService/ExportVm", resource, implied=True)
                 if reads_files:
                     yield Action("VmService/CopyFromVm", resource, implied=True)
-            if not request.disk:
+            if backup.image and not request.disk:
                 yield Action(
                     GET_IMAGE, image_resource(state, backup.image, backup.tenant), implied=True
                 )
@@ -426,7 +426,7 @@ def exported_images(state: ClusterState, request: Value) -> Iterable[Resource]:
     """Yield the images whose content a read-only call returns to the caller."""
     if isinstance(request, r.ExportVmImageRequest):
         yield image_resource(state, f"{request.name}:{request.version}", "")
-    if isinstance(request, r.ExportVmRequest) and (vm := state.vm(request.name)) is not None:
+    if isinstance(request, r.ExportVmRequest) and (vm := state.vm(request.name)) and vm.image:
         yield image_resource(state, vm.image, vm.owner)
 
 

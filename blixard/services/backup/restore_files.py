@@ -27,11 +27,13 @@ from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX
 from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, find_stale
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import file_errors
+from blixard.images.blobs.empty_base import create_if_empty_base
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState, tpm_in
+from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.pool import describe_pool
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
@@ -106,6 +108,15 @@ class RestoreWriter:
     async def import_image(self) -> StoredImage:
         """Import the backup's image into this node's image store, unless it is already there."""
         image, images = self._body.image, self._node_ctx.images
+        if image.sha256 == EMPTY_BASE_SHA256:
+            await create_if_empty_base(images.path(image.sha256))
+            return StoredImage(
+                sha256=image.sha256,
+                size_bytes=0,
+                allocated_bytes=0,
+                format=image.format,
+                virtual_size_bytes=0,
+            )
         if (stored := await images.get(image.sha256)) is not None:
             return stored
         self._total_bytes += image.content.size_bytes

@@ -11,13 +11,14 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import ImageRecord, Restoring, VmRecord
+from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.pools import choose_pools
+from blixard.scheduler.placement.platform import without_unavailable_cpu_model
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import DesiredVm, given_fields
@@ -114,6 +115,7 @@ class RestorePlan:
             planning_state, images=planning_state.images.insert(image.key, image)
         )
         spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
+        spec, cpu_warnings = without_unavailable_cpu_model(state, spec)
         create_command = plan_vm(planning_state, self._desired_vm(spec, image)).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec
@@ -137,7 +139,7 @@ class RestorePlan:
             ),
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
-        self.warnings = adapted.warnings + pools.warnings + network_warnings
+        self.warnings = adapted.warnings + pools.warnings + network_warnings + cpu_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if fenced_vm is not None:
@@ -283,6 +285,8 @@ class RestorePlan:
         name if that is free, and otherwise a name derived from the VM's name.
         """
         original, node_ctx = self._body.image, self._ctx.node_ctx
+        if original.sha256 == EMPTY_BASE.sha256:
+            return EMPTY_BASE
         record = ImageRecord(
             name=original.name,
             version=original.version,

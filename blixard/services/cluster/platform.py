@@ -80,6 +80,7 @@ def _node_capabilities(node: NodeRecord, current: Platform | None) -> r.Platform
         accelerator=node.accelerator,
         vendor=node.cpu.vendor if node.cpu else "",
         cpu=node.cpu.model if node.cpu else "",
+        cpu_models=node.cpu_models,
         machine=common_machine([node.machines]),
         lacks=blocker,
     )

@@ -49,6 +49,7 @@ def image_record(
         tenant=_record_tenant(ctx, request),
         manifest=recorded_manifest(ctx.node_ctx.state, stored),
         source=stored.source or UNSET,
+        is_iso=(stored.is_iso and ctx.node_ctx.state.level >= c.INSTALLATION_LEVEL) or UNSET,
     )
 
 
@@ -135,7 +136,8 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
             record.owner,
             record.source,
         )
-        if same and set(record.holders) <= set(old.holders):
+        is_newly_recognized = record.is_iso and not old.is_iso
+        if same and not is_newly_recognized and set(record.holders) <= set(old.holders):
             return Decision(body=None)
     encoded = b"" if memo is None else msgspec.msgpack.encode(memo)
     owner: str | UnsetType = UNSET

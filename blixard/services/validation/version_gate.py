@@ -17,6 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
+from blixard.model.requests import CreateVmRequest
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
@@ -80,6 +81,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     yield from required_levels(spec)
     if "\n" in spec.description:
         yield "spec.description", MULTILINE_DESCRIPTION_LEVEL
+    if isinstance(request, CreateVmRequest) and not spec.image:
+        yield "spec.image", c.INSTALLATION_LEVEL
     for number, nic in enumerate(spec.nics):
         if nic.address:
             yield f"spec.nics[{number}].address", c.ADDRESSES_LEVEL

@@ -129,7 +129,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         node=record.node,
         power=record.power,
         image=record.image,
-        image_sha256=record.image_sha256,
+        image_sha256=record.image_sha256 if record.image else "",
         user_data_sha256=record.user_data_fingerprint,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
@@ -270,6 +270,7 @@ def image(record: ImageRecord, state: ClusterState, *, used_by: int | None = Non
         placing=record.placed,
         source=record.source or None,
         revision=image_revision(record.placed),
+        is_iso=bool(record.is_iso),
     )
 
 
@@ -283,6 +284,7 @@ def image_yaml(record: ImageRecord) -> str:
             "version": record.version,
             "sha256": record.sha256,
             "size_bytes": record.size_bytes,
+            **({"iso": True} if record.is_iso else {}),
             "metadata": dict(sorted(record.metadata.items())),
             **tenant,
             **{key: value for key, value in placed.items() if value},

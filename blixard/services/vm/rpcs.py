@@ -12,6 +12,7 @@ from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
 from blixard.model.syntax.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_fields import BY_NAME
+from blixard.scheduler.vm.create import check_boot_source
 from blixard.scheduler.vm.update import given_fields
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
@@ -59,7 +60,7 @@ _FIRST_STREAM_ITEM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
 
 def _check_create_vm(request: r.CreateVmRequest) -> None:
     v.vm_spec(request.spec, given_fields(request.spec, ()))
-    v.image_reference(request.spec.image)
+    check_boot_source(request.spec)
 
 
 def _check_update_vm(request: r.UpdateVmRequest) -> None:

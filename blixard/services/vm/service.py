@@ -63,13 +63,18 @@ class VmService:
             tenant=ctx.new_vm_owner(),
             excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
         )
+        warnings: tuple[str, ...] = ()
 
         def decide(state: ClusterState) -> Decision:
+            nonlocal warnings
             if (old := state.vm(request.spec.name)) is not None:
                 raise name_in_use_error(old, "spec.name")
-            return Decision(body=plan_vm(state, desired).body)
+            planned = plan_vm(state, desired)
+            warnings = planned.warnings
+            return Decision(body=planned.body)
 
-        return _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
+        reply = _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
+        return replace(reply, warnings=warnings)
 
     async def clone_vm(self, ctx: CallContext, request: r.CloneVmRequest) -> r.VmReply:
         """Create a VM whose disk is a copy of another VM's disk."""

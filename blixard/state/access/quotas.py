@@ -233,7 +233,7 @@ def _added_usage_without_replicas(
         case c.CreateVm():
             return body.vm.owner, _new_vm_usage(state, body.vm, body.volumes)
         case c.ImportVm():
-            images = 0 if body.image.key in state.images else 1
+            images = 0 if body.image.key in state.images or not body.vm.image else 1
             added = replace(_new_vm_usage(state, body.vm, body.volumes), images=images)
             replaced = restores.replaced_vm(state, body)
             return body.vm.owner, added if replaced is None else _restore_usage(

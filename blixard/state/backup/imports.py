@@ -23,9 +23,9 @@ def import_vm(
     exists = body.image.key in state.images
     image = replace(body.image, tenant=UNSET) if exists else body.image
     old = restores.replaced_vm(state, body)
-    state, _ = images.put(
-        restores.remove_replaced_vm(state, body), command, c.PutImage(image=image)
-    )
+    state = restores.remove_replaced_vm(state, body)
+    if body.vm.image:
+        state, _ = images.put(state, command, c.PutImage(image=image))
     creation = c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
     if not (body.vm.restoring and body.vm.restoring.in_pools):
         # The files are in the data directory, so record that location. The VM's node later moves

@@ -82,6 +82,8 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
         )
         if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
             image = replace(image, source=body.image.source)
+        if body.image.is_iso:
+            image = replace(image, is_iso=True)
     image = with_witness(image, command, body.image.manifest)
     return replace(state, images=state.images.insert(image.key, image)), image.key
 

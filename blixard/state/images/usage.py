@@ -32,6 +32,8 @@ def record_launches(state: ClusterState, body: c.Body) -> ClusterState:
 
 
 def _record_launch(state: ClusterState, vm: VmRecord) -> ClusterState:
+    if not vm.image:
+        return state
     name, now_ms = vm.image.partition(":")[0], state.clock_ms
     old = state.launches.get(f"{name}@{vm.node}")
     recent = old is not None and now_ms - old.last_ms < LAUNCHES_FORGOTTEN_MS

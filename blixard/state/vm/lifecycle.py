@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
+from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.records import VmRecord
@@ -69,7 +70,9 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
             f"a deleted VM still has the UUID {vm.uuid}: undelete or purge that VM, which "
             "'blixard vm deleted' lists",
         )
-    if state.image_by_content(vm.image_sha256) is None:
+    has_empty_base = (vm.image, vm.image_sha256) == ("", EMPTY_BASE_SHA256)
+    needs_image = not has_empty_base or command.level < c.INSTALLATION_LEVEL
+    if needs_image and state.image_by_content(vm.image_sha256) is None:
         raise Refused(
             Code.CONFLICT, f"image {vm.image} was deleted concurrently", field="spec.image"
         )

@@ -71,7 +71,7 @@ function update({ spec, update_mask, new_name, new_tenant }, context) {
   return { task: task(verb, name, "vm", { name, ...nonEmpty({ new_name, new_tenant }), ...options }), commands };
 }
 
-/** @type {Mapping} */
+/** `context.isNew`: the VM does not exist yet. @type {Mapping} */
 function apply(request, context) {
   const { spec, state } = request;
   if (state === "absent") {
@@ -81,7 +81,7 @@ function apply(request, context) {
     return force ? deletion : { ...deletion, commands: [bulkCommand("vm stop", spec.name), ...deletion.commands] };
   }
   if (request.clone_of) return clone(request, context);
-  if (spec.image || request.update_mask?.includes("image")) return create(request, context);
+  if (context.isNew || spec.image || request.update_mask?.includes("image")) return create(request, context);
   if (state && state !== "present") throw new Error(`Updating a VM with the state ${state} has no CLI equivalent.`);
   return update(request, context);
 }

@@ -257,7 +257,8 @@ async def test_mac_conflict_has_no_vm_hint(run: Run, cluster: ApiNode) -> None:
         (
             ("vm", "create", "web2"),
             2,
-            "blixard: error: Missing option '--image'.\nhint: blixard vm create --help\n",
+            "blixard: error: Invalid value for --image: missing: give an image, or --disk with "
+            "--cdrom or with '--boot-order disk,network'\nhint: blixard vm create --help\n",
         ),
         (
             ("vm", "list", "--label", "web"),

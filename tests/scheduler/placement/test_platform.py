@@ -205,3 +205,22 @@ def test_only_new_platforms_drop_the_boot_rom_and_only_once_all_nodes_can() -> N
     state = cluster(OLD, platforms=HashTrieMap({1: before, 2: after}))
     guests = [guest_platform(vm(number), state, "a") for number in (1, 2)]
     assert [guest and guest.nic_boot_roms for guest in guests] == [True, False]
+
+
+def test_vm_with_a_cpu_model_starts_only_on_nodes_that_support_the_model() -> None:
+    named = replace(vm(1), spec=VmSpec(name="web1", cpu_model="Nehalem"))
+    assert platforms.start_blocker(named, with_offer(OLD, cpu_models=("Nehalem",)), TABLE) == ""
+    assert "CPU model Nehalem" in platforms.start_blocker(named, OLD, TABLE)
+
+
+def test_live_migration_checks_the_cpu_model_that_the_guest_started_with() -> None:
+    def blocker(model: str, platform: int, target: NodeRecord) -> str:
+        record = vm(platform)
+        record = replace(record, report=replace(record.report, cpu_model=model))
+        return platforms.live_migration_blocker(record, OLD, target, TABLE)
+
+    for platform in (0, 1):
+        assert blocker("Nehalem", platform, with_offer(NEW, cpu_models=("Nehalem",))) == ""
+        assert "started with CPU model Nehalem" in blocker("Nehalem", platform, NEW)
+        assert blocker("host", platform, with_offer(OLD)) == ""
+        assert "--cpu-model ''" in blocker("host", platform, NEW)

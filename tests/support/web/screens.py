@@ -16,6 +16,7 @@ ROUTES = (
     "/vms/db-1/history",
     "/create-vm",
     "/deleted-vms",
+    "/create-vm?source=iso",
     "/edit-vm/db-1",
     "/hosts",
     "/hosts/n1",

@@ -19,6 +19,7 @@ from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.programs.released_versions import extract_version
 from tests.support.programs.short_intervals import SHORT_INTERVALS
+from tests.support.vm.installer import installer_iso
 from tests.system.compatibility.test_data import differences
 from tests.system.compatibility.version import (
     RELEASES,
@@ -182,6 +183,20 @@ def test_released_cli_works(old_version: Path, daemon: DaemonProcess, tmp_path: 
         assert blixard(*args)
     blixard("vm", "delete", "web", "--force", "--yes")
     assert "web" not in blixard("vm", "list")
+
+
+def test_released_cli_lists_an_iso_and_a_vm_without_an_image(
+    old_version: Path, daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    (tmp_path / "setup.iso").write_bytes(installer_iso(b""))
+    with Client(daemon.endpoint) as client:
+        client.upload_image(tmp_path / "setup.iso", "setup", "1")
+        client.create_vm(
+            VmSpec(name="desk", cdrom="setup", disk_mib=8, boot_order=("cdrom",), cpu_model="host")
+        )
+    for noun, name in (("vm", "desk"), ("image", "setup")):
+        command = ("-m", "blixard.cli", noun, "list")
+        assert name in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
 
 
 def test_released_collection_works(

@@ -115,6 +115,25 @@ def vm_actions(cluster: WebCluster, _directory: Path) -> Rounds:
     ]
 
 
+@scenario("vm.create")
+def vm_installation(_cluster: WebCluster, _directory: Path) -> Rounds:
+    common = {"spec.memory_mib": "64M", "spec.disk_mib": "64M", "on_node": "n1"}
+    forms = {
+        "disc": {"spec.cdrom": IMAGE, "spec.drivers": IMAGE, "spec.cpu_model": "fake"},
+        "pxe": {"spec.boot_order": "network,disk", "spec.graphics": "none"},
+    }
+    yield [
+        Case(
+            "vm.create",
+            "/create-vm?source=iso",
+            [],
+            {"spec.name": name} | common | fields,
+            {f"vm/{name}": {"state": "running", "image": ""}},
+        )
+        for name, fields in forms.items()
+    ]
+
+
 @scenario("vm.create vm.edit vm.replication")
 def vm_settings(cluster: WebCluster, directory: Path) -> Rounds:
     (directory / "user-data.yaml").write_text(USER_DATA)

@@ -152,7 +152,7 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
             "the running guest has no CD-ROM drive: restart the guest to add a drive",
         )
     try:
-        running.updateDeviceFlags(to_xml(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
+        running.updateDeviceFlags(to_xml(disks_xml.media_change_element(root, cdrom, drive)), _LIVE)
     except libvirt.libvirtError as error:
         # A guest locks the tray while the disc is mounted. QEMU has no error code for this.
         if "tray" not in str(error):

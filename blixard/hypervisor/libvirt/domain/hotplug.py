@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import libvirt
+from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
@@ -36,6 +37,7 @@ def update(
     try:
         live = read_definition(running.XMLDesc())
         boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
+        booted = replace(domain, cpu_model="" if live is None else live.cpu_model)
         addresses = dhcp_reservations(domain.nics)
         run_all(
             # Update the limits first, because libvirt attaches a volume only if the volume's limits
@@ -53,7 +55,7 @@ def update(
             renew_leases(running, live, addresses)
         running.setMetadata(
             libvirt.VIR_DOMAIN_METADATA_ELEMENT,
-            mark_xml(domain, owner, boot_revision=boot_revision, platform=platform),
+            mark_xml(booted, owner, boot_revision=boot_revision, platform=platform),
             MARK_PREFIX,
             NAMESPACE,
             libvirt.VIR_DOMAIN_AFFECT_LIVE,

@@ -27,7 +27,14 @@ def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | Non
         cpu_xml.machine_types(capabilities),
         _query_cpu(connect, accelerator, capabilities),
     )
-    return HostOffer(machines=machines, cpu=cpu) if machines and cpu else None
+    if not machines or cpu is None:
+        return None
+    models = cpu_xml.usable_models(connect.getDomainCapabilities(*_selector(accelerator)))
+    return HostOffer(machines=machines, cpu=cpu, cpu_models=models)
+
+
+def _selector(accelerator: Accelerator) -> tuple[None, str, str, str]:
+    return None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator]
 
 
 def _query_cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
@@ -36,7 +43,7 @@ def _query_cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> Hos
     libvirt lists all features only when it computes a baseline, so the function requests the
     baseline of this single host.
     """
-    selector = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
+    selector = _selector(accelerator)
     try:
         host = cpu_xml.host_model(connect.getDomainCapabilities(*selector))
         if not host:

@@ -12,7 +12,9 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
+from blixard.model.hardware import HOST_CPU_MODEL
 from blixard.model.host_cpu import HostCpu
+from blixard.model.platform import GuestCpu
 
 MACHINE = "q35"
 _VERSIONED_PREFIX = f"pc-{MACHINE}-"
@@ -27,7 +29,7 @@ def machine_type(domain: Domain) -> str:
 
 
 def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
-    """Return the CPU element for the domain's CPU baseline, or for the host's CPU.
+    """Return the CPU element for the domain's CPU model, its CPU baseline, or the host's CPU.
 
     A CPU baseline (``domain.platform``) is the CPU model and machine type that all hosts of the
     cluster can provide.
@@ -36,11 +38,11 @@ def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
     without that feature. libvirt records the actual features in the live definition and checks them
     on a migration's target.
     """
-    guest_cpu = None if domain.platform is None else domain.platform.cpu
-    if guest_cpu is not None and guest_cpu.accelerator == accelerator.value:
+    if (guest_cpu := _guest_cpu(domain, accelerator)) is not None:
         element = Element("cpu", mode="custom", match="exact", check="none")
         SubElement(element, "model", fallback="forbid").text = guest_cpu.model
-        SubElement(element, "vendor").text = guest_cpu.vendor
+        if guest_cpu.vendor:
+            SubElement(element, "vendor").text = guest_cpu.vendor
         # A named model defaults to 40 address bits, which is too few for 1 TiB of memory.
         if guest_cpu.address_bits:
             SubElement(element, "maxphysaddr", mode="emulate", bits=str(guest_cpu.address_bits))
@@ -52,6 +54,24 @@ def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
         return Element("cpu", mode="host-passthrough", check="none", migratable="on")
     # Enable everything TCG emulates: current distributions need more than the default qemu64.
     return Element("cpu", mode="maximum", check="none", migratable="on")
+
+
+def _guest_cpu(domain: Domain, accelerator: Accelerator) -> GuestCpu | None:
+    """Return the domain's CPU, or None for the host's CPU."""
+    baseline = None if domain.platform is None else domain.platform.cpu
+    if baseline is not None and baseline.accelerator != accelerator.value:
+        baseline = None
+    if not domain.cpu_model:
+        return baseline
+    if domain.cpu_model == HOST_CPU_MODEL:
+        return None
+    return GuestCpu(model=domain.cpu_model, address_bits=baseline.address_bits if baseline else 0)
+
+
+def usable_models(capabilities: str) -> tuple[str, ...]:
+    """Return the named models in domain capabilities that the host fully supports, sorted."""
+    models = from_xml(capabilities).iterfind("cpu/mode[@name='custom']/model[@usable='yes']")
+    return tuple(sorted(model.text or "" for model in models))
 
 
 def host_model(capabilities: str) -> str:

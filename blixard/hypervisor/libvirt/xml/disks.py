@@ -11,9 +11,10 @@ from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.libvirt.xml.boot import set_boot_order
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
 from blixard.hypervisor.libvirt.xml.machine import read_sizes
-from blixard.model.hardware import DiskBus
+from blixard.model.hardware import BootDevice, DiskBus
 from blixard.model.syntax.validate import disk_serial
 
 CDROM, DRIVERS = "sda", "sdb"
@@ -106,11 +107,10 @@ def copy_queues(root: Element, disk: Element) -> None:
 
 
 def add_drives(devices: Element, domain: Domain) -> None:
-    """Add the CD-ROM drive, and a second drive if the domain has a disc with drivers.
-
-    The first CD-ROM drive comes after the root disk in the boot order.
-    """
-    devices.append(cdrom_element(domain.cdrom))
+    """Add the CD-ROM drive, and a second drive if the domain has a disc with drivers."""
+    drive = cdrom_element(domain.cdrom)
+    set_boot_order(drive, domain, BootDevice.CDROM)
+    devices.append(drive)
     if domain.drivers is not None:
         devices.append(cdrom_element(domain.drivers, DRIVERS))
 
@@ -124,8 +124,16 @@ def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
         SubElement(source, "seclabel", model="dac", relabel="no")
     SubElement(element, "target", dev=drive, bus="sata")
     SubElement(element, "readonly")
-    if drive == CDROM:
-        SubElement(element, "boot", order="2")
+    return element
+
+
+def media_change_element(root: Element, cdrom: Cdrom | None, drive: str) -> Element:
+    """Return the element that changes the disc of a running guest, whose live XML is `root`.
+
+    libvirt refuses the change unless the drive keeps the boot position that the guest started with.
+    """
+    element = cdrom_element(cdrom, drive)
+    element.extend(root.findall(f"devices/disk/target[@dev='{drive}']/../boot"))
     return element
 
 

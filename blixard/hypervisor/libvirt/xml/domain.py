@@ -25,6 +25,7 @@ from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
+from blixard.hypervisor.libvirt.xml.boot import set_boot_order
 from blixard.hypervisor.libvirt.xml.disks import (
     add_disks,
     add_drives,
@@ -55,7 +56,7 @@ from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
-from blixard.model.hardware import DiskBus, GuestClock
+from blixard.model.hardware import BootDevice, DiskBus, GuestClock
 
 MARK_PREFIX = "blixard"
 _MARK = f"{{{NAMESPACE}}}domain"
@@ -113,6 +114,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     reverting: int = 0
     machine: str = ""
     platform: int = 0
+    cpu_model: str = ""
     addresses: Mapping[str, str] = {}
     accelerator: Accelerator | None = None
     tap_devices: tuple[str, ...] = ()
@@ -143,12 +145,7 @@ def domain_xml(
     add_drives(devices, domain)
     hardware_xml.add_controllers(devices, domain)
     machine_xml.add_disk_queues(devices, domain)
-    for nic in domain.nics:
-        interface = interface_element(
-            resolve_nic(nic, networks), nic.model, boot_rom=has_boot_roms(domain)
-        )
-        announce_mtu(interface, networks)
-        devices.append(interface)
+    _add_nics(devices, domain, networks)
     _add_console(devices, domain.console_log)
     _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)
@@ -176,6 +173,8 @@ def _mark(domain: Domain, owner: str, platform: int) -> Element:
         mark["platform"] = str(platform)
     if domain.secure_boot_2023:
         mark["certificates"] = "2023"
+    if domain.cpu_model:
+        mark["cpu"] = domain.cpu_model
     mark |= write_addresses(dhcp_reservations(domain.nics))
     if owner:
         mark["owner"] = check_owner(owner)
@@ -207,6 +206,7 @@ def read_definition(xml: str) -> Definition | None:
         reverting=_revert_request_number(root),
         machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
         platform=mark.platform,
+        cpu_model=mark.cpu_model,
         addresses=mark.addresses,
         accelerator=_ACCELERATOR.get(root.get("type", "")),
         tap_devices=tuple(
@@ -318,7 +318,7 @@ def _add_overlay(devices: Element, domain: Domain, cache: CacheMode) -> None:
     root_disk.add_sources(disk, domain)
     set_io_mode(disk)
     hardware_xml.set_disk_target(disk, ROOT_DISK, domain.disk_bus)
-    SubElement(disk, "boot", order="1")
+    set_boot_order(disk, domain, BootDevice.DISK)
 
 
 def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
@@ -330,6 +330,18 @@ def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
     SubElement(disk, "source", file=seed.path)
     hardware_xml.set_disk_target(disk, "vdb", bus)
     SubElement(disk, "readonly")
+
+
+def _add_nics(devices: Element, domain: Domain, networks: NetworkTable) -> None:
+    for position, nic in enumerate(domain.nics):
+        is_bootable = position == 0 and BootDevice.NETWORK in domain.boot_order
+        element = interface_element(
+            resolve_nic(nic, networks), nic.model, boot_rom=is_bootable or has_boot_roms(domain)
+        )
+        announce_mtu(element, networks)
+        if is_bootable:
+            set_boot_order(element, domain, BootDevice.NETWORK)
+        devices.append(element)
 
 
 def _add_console(devices: Element, log_path: str) -> None:

@@ -19,7 +19,8 @@ class DomainMark(NamedTuple):
     the mark of a running guest's live definition, ``boot_revision`` and ``platform`` are the values
     that the guest booted with. ``platform`` is the number of the CPU baseline (the cluster's common
     CPU model and machine type), or 0 for none. ``addresses`` are the DHCP reservations of the
-    domain's NICs, by MAC address.
+    domain's NICs, by MAC address. ``cpu_model`` is the VM's own CPU model, which a running guest
+    keeps like ``platform``.
     """
 
     owner: str
@@ -28,6 +29,7 @@ class DomainMark(NamedTuple):
     boot_revision: int
     platform: int = 0
     addresses: Mapping[str, str] = {}
+    cpu_model: str = ""
 
 
 def write_addresses(addresses: Mapping[str, str]) -> dict[str, str]:
@@ -55,6 +57,7 @@ def parse_mark(attributes: Mapping[str, str]) -> DomainMark:
         boot_revision=parse_number(attributes["boot"]) if "boot" in attributes else revision,
         platform=parse_number(attributes.get("platform", "")),
         addresses=_read_addresses(attributes.get("addresses", "")),
+        cpu_model=attributes.get("cpu", ""),
     )
 
 

@@ -49,11 +49,11 @@ def dhcp_reservations(nics: Iterable[Nic]) -> dict[str, str]:
 
 
 def has_boot_roms(domain: Domain) -> bool:
-    """Return whether the domain's NICs have a boot ROM.
+    """Return whether the domain's NICs have a boot ROM even if they are not in the boot order.
 
-    No guest boots from the network, but a running guest can migrate only with the ROMs that it was
-    started with. The choice is therefore recorded in ``domain.platform``, together with the CPU
-    model and machine type that the guest has on all hosts.
+    A running guest can migrate only with the ROMs that it was started with. The choice is therefore
+    recorded in ``domain.platform``, together with the CPU model and machine type that the guest has
+    on all hosts.
     """
     return domain.platform is None or domain.platform.nic_boot_roms
 

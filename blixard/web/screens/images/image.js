@@ -56,7 +56,7 @@ function facts(image) {
   const hosts = (selectors) => (selectors.includes("*") ? "All hosts" : selectors.join(", "));
   const vms = html`<a href=${href("vms", { q: `image:${referenceOf(image)}` })}>${count(image.used_by, "VM")}</a>`;
   return [
-    ["Format", image.source?.form ? `${image.format}, imported from ${image.source.form}` : image.format],
+    ["Format", [image.is_iso ? "iso" : image.format, image.source?.form].filter(Boolean).join(", imported from ")],
     ["File size", bytes(image.size_bytes)],
     ["Disk size", bytes(image.virtual_size_bytes)],
     [

@@ -37,6 +37,14 @@ function replicas(image) {
   </span>`;
 }
 
+/** @param {Schema<"Image">} image */
+function users(image) {
+  if (!image.used_by) return html`<span class="muted">No VM</span>`;
+  const text = count(image.used_by, "VM");
+  // The VM list can filter by the root disk's image, but not by a disc.
+  return image.is_iso ? text : html`<a href=${href("vms", { q: `image:${referenceOf(image)}` })}>${text}</a>`;
+}
+
 /** @type {Column<Schema<"Image">>[]} */
 const COLUMNS = [
   {
@@ -51,16 +59,13 @@ const COLUMNS = [
     sort: (image) => image.size_bytes,
     cell: (image) => bytes(image.size_bytes),
   },
-  { id: "format", label: "Format", wide: true, cell: (image) => image.format },
+  { id: "format", label: "Format", wide: true, cell: (image) => (image.is_iso ? "iso" : image.format) },
   { id: "replicas", label: "Stored on", wide: true, sort: (image) => image.holders.length, cell: replicas },
   {
     id: "used",
     label: "Used by",
     sort: (image) => image.used_by,
-    cell: (image) =>
-      image.used_by
-        ? html`<a href=${href("vms", { q: `image:${referenceOf(image)}` })}>${count(image.used_by, "VM")}</a>`
-        : html`<span class="muted">No VM</span>`,
+    cell: users,
   },
   { id: "tenant", label: "Tenant", wide: true, sort: (image) => image.tenant, cell: (image) => image.tenant },
   {
@@ -89,6 +94,8 @@ export default function Images({ query }) {
   const rows = images.filter((image) =>
     `${referenceOf(image)} ${image.tenant}`.toLowerCase().includes(search.toLowerCase()),
   );
+  const isos = rows.filter((image) => image.is_iso);
+  const disks = rows.filter((image) => !image.is_iso);
   const total = images.reduce((sum, image) => sum + image.size_bytes, 0);
   const { rules, revision = 0 } = useCall("ClusterService/GetImageRules", {}).data ?? {};
   const actions = html`
@@ -97,6 +104,7 @@ export default function Images({ query }) {
     <${Button} kind="primary" icon="upload" needs="VmImageService/UploadVmImage" onClick=${() => openDialog(UploadDialog, {})}>
       Upload image
     <//>`;
+  const install = html`<${Button} small href=${href("create-vm", { source: "iso" })} needs="VmService/CreateVm">Install a VM<//>`;
   const empty = images.length
     ? html`<${Empty} icon="search" title="No image matches the filter" />`
     : html`<${NoImages} />`;
@@ -109,9 +117,18 @@ export default function Images({ query }) {
         <${SearchInput} label="Filter images" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
       </div>`
     }
-    <${Card} flush>
-      <${Table} label="Images" columns=${COLUMNS} rows=${rows} rowKey=${referenceOf} initialSort="name"
-        empty=${isSynced ? empty : html`<${Loading} />`} />
-    <//>
+    ${
+      (disks.length > 0 || isos.length === 0) &&
+      html`<${Card} flush title=${isos.length > 0 && "Disk images"}>
+        <${Table} label="Images" columns=${COLUMNS} rows=${disks} rowKey=${referenceOf} initialSort="name"
+          empty=${isSynced ? empty : html`<${Loading} />`} />
+      <//>`
+    }
+    ${
+      isos.length > 0 &&
+      html`<${Card} flush title="ISO files" actions=${install}>
+        <${Table} label="ISO files" columns=${COLUMNS} rows=${isos} rowKey=${referenceOf} initialSort="name" />
+      <//>`
+    }
   <//>`;
 }

@@ -16,9 +16,11 @@ import { html } from "../../lib/html.js";
 import { can, useIdentity } from "../../store/session.js";
 import { TenantField } from "../access/tenant-field.js";
 import { NoImages } from "../images/no-images.js";
+import { DiscField } from "./boot-fields.js";
 import { useHostOptions, useNameTaken } from "./dialogs.js";
 import { useFirstBoot } from "./first-boot.js";
 import { VmForm } from "./form.js";
+import { SizeField } from "./form-fields.js";
 import { createRequest } from "./form-request.js";
 import {
   bind,
@@ -34,12 +36,52 @@ import {
 
 /** @import { Draft } from "./form-request.js" */
 
-/** @param {{images: Schema<"Image">[], image?: string}} props */
-function CreateForm({ images, image }) {
-  const references = imageReferences(images);
+// The minimum for Windows 11. A disk occupies only the space that the guest has written.
+const INSTALLATION_DISK_MIB = 64 * 1024;
+
+/** @typedef {{draft: Draft, set: (changes: Draft) => void, images: Schema<"Image">[]}} SourceProps */
+
+/** @param {SourceProps} props */
+function ImageFields({ draft, set, images }) {
+  const references = imageReferences(images.filter(({ is_iso }) => !is_iso));
+  return html`
+    <div class="form-row">
+      <${SelectField} label="Image" required options=${[{ value: "", label: "Choose an image" }, ...references]} ...${bind({ draft, set }, "image")} />
+      ${choiceField({ draft, set }, "os", "Operating system")}
+      ${choiceField({ draft, set }, "image_streaming", "Streaming")}
+    </div>
+  `;
+}
+
+/** @param {SourceProps} props */
+function InstallationFields({ images, ...props }) {
+  const bootsFromNetwork = props.draft.boot_order?.includes("network");
+  return html`
+    <div class="form-row">
+      <${DiscField}
+        label="Installation disc"
+        required=${!bootsFromNetwork}
+        emptyLabel=${bootsFromNetwork ? "None (network boot)" : "Choose an ISO file"}
+        hint="Upload ISO files on the Images page."
+        images=${images}
+        ...${bind(props, "cdrom", "")}
+      />
+      <${DiscField} label="Drivers disc" hint="For example, virtio-win for Windows." images=${images} ...${bind(props, "drivers", "")} />
+    </div>
+    <div class="form-row">
+      ${choiceField(props, "os", "Operating system")}
+      <${SizeField} label="Root disk" placeholder="Required" hint="The disk starts empty." ...${bind(props, "disk_mib")} />
+    </div>
+  `;
+}
+
+/** @param {{images: Schema<"Image">[], image?: string, installs: boolean}} props */
+function CreateForm({ images, image, installs }) {
+  const references = imageReferences(images.filter(({ is_iso }) => is_iso === installs));
+  const source = image ?? (references.length === 1 ? references[0] : "");
   const tenants = useIdentity()?.tenants ?? [];
   const [draft, setDraft] = useState(
-    /** @type {Draft} */ ({ image: image ?? (references.length === 1 ? references[0] : "") }),
+    /** @type {Draft} */ (installs ? { cdrom: source, disk_mib: INSTALLATION_DISK_MIB } : { image: source }),
   );
   const [tenant, setTenant] = useState(tenants.length > 1 ? tenants[0] : "");
   const [node, setNode] = useState("");
@@ -55,14 +97,14 @@ function CreateForm({ images, image }) {
       taken || firstBoot.userData === undefined
         ? null
         : createRequest({ ...draft, user_data: firstBoot.userData }, { tenant, node, start }),
-    context: { account: firstBoot.account },
+    context: { isNew: true, account: firstBoot.account },
     summary: firstBoot.problem,
     dryRun: true,
     success: `Creating ${name}`,
     onDone: () => navigate(href("vms", name)),
   });
   const set = (/** @type {Draft} */ changes) => setDraft((old) => ({ ...old, ...changes }));
-  const props = { draft, set, isNew: true, defaults: change.dryRun.reply?.planned?.spec };
+  const props = { draft, set, isNew: true, installs, defaults: change.dryRun.reply?.planned?.spec };
   return html`
     <${VmForm} change=${change} confirm="Create VM" cancel=${href("vms")}>
       <${GeneralSection} draft=${draft} set=${set} isNew>
@@ -70,11 +112,7 @@ function CreateForm({ images, image }) {
           <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
           <${TenantField} value=${tenant} onChange=${setTenant} />
         </div>
-        <div class="form-row">
-          <${SelectField} label="Image" required options=${[{ value: "", label: "Choose an image" }, ...references]} ...${bind({ draft, set }, "image")} />
-          ${choiceField({ draft, set }, "os", "Operating system")}
-          ${choiceField({ draft, set }, "image_streaming", "Streaming")}
-        </div>
+        <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} />
       <//>
       <${ResourcesSection} ...${props} images=${images} tenant=${tenant || tenants[0] || "default"} />
       <${IoLimitsSection} ...${props} />
@@ -89,20 +127,26 @@ function CreateForm({ images, image }) {
   `;
 }
 
-/** @param {{query: {image?: string}}} props */
+/** @param {{query: {image?: string, source?: string}}} props */
 export default function CreateVm({ query }) {
   const result = useCall("VmImageService/ListVmImages", {});
+  const installs = query.source === "iso";
+  const otherSource = installs
+    ? html`<${Button} href=${href("create-vm")}>Use a disk image<//>`
+    : html`<${Button} href=${href("create-vm", { source: "iso" })}>Install from ISO<//>`;
   const addImage = html`<${Button} kind="primary" href=${href("images")}>Go to images<//>`;
   /** @param {ReplyOf<"VmImageService/ListVmImages">} reply */
   const content = ({ images }) => {
     if (!can("VmService/CreateVm")) {
       return html`<${Card}><${ErrorState} error=${{ code: "permission_denied", message: "Your role cannot create VMs." }} /><//>`;
     }
-    if (images.length > 0) return html`<${CreateForm} images=${images} image=${query.image} />`;
+    if (installs || images.length > 0) {
+      return html`<${CreateForm} key=${String(installs)} images=${images} image=${query.image} installs=${installs} />`;
+    }
     return html`<${Card}><${NoImages} action=${addImage} /><//>`;
   };
   return html`
-    <${Page} title="Create a VM" crumbs=${[{ label: "Virtual machines", href: href("vms") }]}>
+    <${Page} title=${installs ? "Install a VM from an ISO file" : "Create a VM"} actions=${otherSource} crumbs=${[{ label: "Virtual machines", href: href("vms") }]}>
       <${Loaded} result=${result}>${content}<//>
     <//>
   `;

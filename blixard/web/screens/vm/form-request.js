@@ -23,15 +23,16 @@ export function updateRequest(name, before, draft) {
 }
 
 /**
- * Returns the ApplyVm request for a new VM, or null if the name or the image is missing.
+ * Returns the ApplyVm request for a new VM, or null if the VM has no name or nothing to boot from.
  * @param {Draft} draft
  * @param {{tenant: string, node: string, start: boolean}} options
  */
 export function createRequest({ name, ...draft }, { tenant, node, start }) {
-  const defaults = { description: "", labels: {}, disks: [], cdrom: "", user_data: "" };
+  const defaults = { description: "", labels: {}, disks: [], image: "", cdrom: "", drivers: "", user_data: "" };
   const hasRules = Object.values(draft.placement ?? {}).some((groups) => Object.keys(groups).length > 0);
   const given = { ...draft, placement: hasRules ? draft.placement : undefined };
-  const request = name && draft.image ? updateRequest(name, defaults, given) : null;
+  const canInstall = draft.disk_mib && (draft.cdrom || draft.boot_order?.includes("network"));
+  const request = name && (draft.image || canInstall) ? updateRequest(name, defaults, given) : null;
   return request && { ...request, state: start ? "started" : "stopped", tenant, on_node: node };
 }
 

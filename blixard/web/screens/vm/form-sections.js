@@ -7,6 +7,7 @@ import { html } from "../../lib/html.js";
 import { parsePairs } from "../../lib/parse.js";
 import { useNodes } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
+import { BootOrderField, CpuModelField, DiscField } from "./boot-fields.js";
 import { NicRows, ParsedField, SecurityGroupsField, SizeField, VolumeRows } from "./form-fields.js";
 import { formatPairs, parseList } from "./form-request.js";
 
@@ -19,6 +20,7 @@ import { formatPairs, parseList } from "./form-request.js";
  * @property {(changes: Draft) => void} set
  * @property {Draft} [defaults] For a new VM: the values that the cluster would choose for the undefined fields.
  * @property {boolean} [isNew]
+ * @property {boolean} [installs] The new VM has no image. The General section then has its discs and its disk size.
  * @property {Children} [children] Fields that only one of the forms has.
  */
 
@@ -126,7 +128,6 @@ export function ResourcesSection(props) {
   const { draft, set, defaults, images, tenant, isNew = false } = props;
   const volumes = useCall("VolumeService/ListVolumes", {}).data?.volumes ?? [];
   const networks = [...useNodes().values()].flatMap((node) => node.networks);
-  const discs = imageReferences(images.filter(({ format }) => format === "raw"));
   const sizeField = (/** @type {"memory_mib" | "disk_mib"} */ field, /** @type {string} */ label) =>
     html`<${SizeField} label=${label} placeholder="Default" defaultMib=${defaults?.[field]} ...${bind({ draft, set }, field)} />`;
   return html`
@@ -141,7 +142,7 @@ export function ResourcesSection(props) {
             value=${draft.vcpus ?? null}
             onChange=${(/** @type {number | null} */ vcpus) => set({ vcpus: vcpus ?? undefined })}
           />
-          ${sizeField("memory_mib", "Memory")}${sizeField("disk_mib", "Root disk")}
+          ${sizeField("memory_mib", "Memory")}${!props.installs && sizeField("disk_mib", "Root disk")}
         </div>
         <${SizeField}
           label="Maximum memory"
@@ -151,13 +152,17 @@ export function ResourcesSection(props) {
           value=${draft.max_memory_mib}
           onChange=${(max_memory_mib = 0) => set({ max_memory_mib })}
         />
+        <${CpuModelField} ...${bind(props, "cpu_model", "")} />
         ${plainRows(props, "cpu_and_memory", "storage")}
         <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
-        <${SelectField}
-          label="CD-ROM"
-          options=${[{ value: "", label: "Empty" }, ...new Set([...discs, draft.cdrom].filter(Boolean))]}
-          ...${bind(props, "cdrom", "")}
-        />
+        ${
+          !props.installs &&
+          html`<div class="form-row">
+            <${DiscField} label="CD-ROM" images=${images} ...${bind(props, "cdrom", "")} />
+            <${DiscField} label="Drivers disc" images=${images} ...${bind(props, "drivers", "")} />
+          </div>`
+        }
+        <${BootOrderField} ...${bind(props, "boot_order", [])} />
         <${VolumeRows}
           disks=${draft.disks ?? []}
           volumes=${volumes.filter((volume) => !volume.attached_to).map((volume) => volume.name)}

@@ -5,6 +5,7 @@ import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../compone
 import { count, mib, number, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
+import { describeBootOrder } from "./boot-fields.js";
 import { StreamingProgress } from "./streaming.js";
 
 /** @import { TabProps } from "./vm.js" */
@@ -126,13 +127,16 @@ function Hardware({ vm: { spec, status, image } }) {
       html`${volume} <span class="muted">${[size_mib && mib(size_mib), bus && describeSetting("disk_bus", bus), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
   );
   const ioLimits = describeIoLimits(spec);
+  const origin = image && `, from ${image}`;
   const items = [
     ["vCPUs", amount(vcpus, status.vcpus, max_vcpus, String)],
+    spec.cpu_model && ["CPU model", spec.cpu_model],
     ["Memory", amount(memory_mib, status.memory_mib, max_memory_mib, mib)],
-    ["Root disk", html`${mib(disk_mib)} <span class="muted">${`on ${choice("disk_bus")}, from ${image}`}</span>`],
+    ["Root disk", html`${mib(disk_mib)} <span class="muted">${`on ${choice("disk_bus")}${origin}`}</span>`],
     status.pool && ["Storage pool", status.pool],
     disks.length > 0 && ["Volumes", list(volumes)],
     (spec.cdrom || spec.drivers) && ["CD-ROM", list([spec.cdrom, spec.drivers].filter(Boolean))],
+    !!spec.boot_order?.length && ["Boot order", describeBootOrder(spec.boot_order)],
     ["Network", list(nics.map(describeNic))],
     !!spec.security_groups?.length && ["Security groups", spec.security_groups.join(", ")],
     ioLimits && ["I/O limits", ioLimits],

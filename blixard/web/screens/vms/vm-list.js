@@ -35,8 +35,11 @@ function DeletedVmsButton() {
   return html`<${Button} icon="restore" href=${href("deleted-vms")} needs="VmService/ListDeletedVms">Deleted VMs<//>`;
 }
 
-function CreateButton() {
-  return html`<${Button} kind="primary" icon="plus" href=${href("create-vm")} needs="VmService/CreateVm">Create VM<//>`;
+function CreateButtons() {
+  return html`
+    <${Button} icon="image" href=${href("create-vm", { source: "iso" })} needs="VmService/CreateVm">Install from ISO<//>
+    <${Button} kind="primary" icon="plus" href=${href("create-vm")} needs="VmService/CreateVm">Create VM<//>
+  `;
 }
 
 /** @param {{synced: boolean, filtered: boolean}} props */
@@ -99,7 +102,7 @@ export default function VmList({ query: { q = "", group = "", sort = "name" } })
     />
   `;
   return html`
-    <${Page} title="Virtual machines" subtitle=${html`<span role="status">${summary}</span>`} actions=${html`<${DeletedVmsButton} /><${CreateButton} />`} fill>
+    <${Page} title="Virtual machines" subtitle=${html`<span role="status">${summary}</span>`} actions=${html`<${DeletedVmsButton} /><${CreateButtons} />`} fill>
       <div class="card vm-list" aria-busy=${!synced}>
         ${selection.vms.length ? html`<${BulkActions} selection=${selection} />` : html`<${Filters} q=${q} group=${group} facets=${facets} />`}
         ${lines.length ? table : html`<${NoRows} synced=${synced} filtered=${all.length > 0} />`}

@@ -17,6 +17,7 @@ from blixard.model.operation import Operation, OperationState
 from blixard.model.pool import DEFAULT_POOL, PoolSpec
 from blixard.model.vm import VmState
 from blixard.model.volume import MIB, VolumeState
+from tests.support.vm.installer import installer_iso
 from tests.support.waiting import is_unavailable, wait_until
 from tests.system.lab.ha.cluster import restart_daemon, set_unit_options
 from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment
@@ -25,6 +26,7 @@ from tests.system.lab.sequences.guest import BOOT_SECTOR
 from tests.system.lab.sequences.model import LOCAL_POOL, ROOT, SHARED_POOL, Disk, Disks, Model, Vm
 
 IMAGE = "sequences"
+INSTALLER = "sequences-installer"
 TIMEOUT_SECONDS = 240.0
 """A wait that takes longer counts as a hang."""
 DATA = "/var/lib/blixard"
@@ -249,5 +251,6 @@ def sequence_cluster(name: str, existing: str = "") -> Iterator[Cluster]:
             cluster.client.set_pool(spec)
         cluster.client.init_vm_backup_store()
         cluster.upload_image(IMAGE, BOOT_SECTOR)
+        cluster.upload_image(INSTALLER, installer_iso(BOOT_SECTOR))
         cluster.wait_healthy()
         yield cluster

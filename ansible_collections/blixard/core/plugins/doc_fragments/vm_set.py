@@ -23,7 +23,8 @@ options:
         description:
           - V(present) ensures that the VM exists and does not change its power state. A new VM is not
             started.
-          - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(vms[].image).
+          - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(vms[].image),
+            or else O(vms[].disk) and either O(vms[].cdrom) or network boot in O(vms[].boot_order).
           - V(running) is an alias of V(started). Added in version 0.11.0.
           - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
             VM cannot be paused. Added in version 0.2.0.
@@ -338,14 +339,23 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      image: &id025
+      cpu_model: &id025
+        description:
+          - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
+            all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
+            baseline. Changes take effect at the next start.'
+          - C(blixard cluster platform --cpu-models) lists the models.
+        type: str
+        version_added: 0.14.0
+      image: &id026
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
-            Cannot be changed later.'
-          - Required for a new VM.
+            A new VM without an image gets an empty root disk, and needs a disk size and either a CD-ROM
+            or network boot. Cannot be changed later.'
+          - The default for a new VM is no image.
         type: str
-      disk: &id026
+      disk: &id027
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -354,13 +364,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id027
+      cdrom: &id028
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
-            Empty: no disc. The guest boots from the disc if its root disk is not bootable. A change applies
-            to a running guest immediately.'
+            Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
+            A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id028
+      image_streaming: &id029
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -373,7 +383,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id029
+      pool: &id030
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -381,7 +391,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id030
+      security_groups: &id031
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -391,21 +401,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id031
+      disk_rate_limit: &id032
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id032
+      disk_iops_limit: &id033
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id033
+      network_rate_limit: &id034
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -413,12 +423,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id034
+      hostname: &id035
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id035
+      user_data: &id036
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -427,7 +437,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id036
+      network_config: &id037
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -435,14 +445,14 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      dns_servers: &id037
+      dns_servers: &id038
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Cannot be changed later.
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id038
+      firmware: &id039
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -451,10 +461,10 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id039
+      graphics: &id040
         description:
           - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
-            Changes take effect at the next start.'
+            A new VM without an image gets vnc by default. Changes take effect at the next start.'
           - The default for a new VM is V(none).
           - With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port is opened
             on the node.
@@ -462,7 +472,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id040
+      os: &id041
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -476,7 +486,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id041
+      disk_bus: &id042
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -488,7 +498,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id042
+      nic_model: &id043
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -501,7 +511,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id043
+      clock: &id044
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -511,31 +521,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id044
+      tpm: &id045
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id045
+      secure_boot: &id046
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id046
+      hyperv: &id047
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id047
+      drivers: &id048
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id048
+      generation_id: &id049
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -543,26 +553,35 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id049
+      smbios_uuid: &id050
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id050
+      smbios_serial: &id051
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id051
+      secure_boot_2023: &id052
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      quiesce_replicas: &id052
+      boot_order: &id053
+        description:
+          - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
+            (PXE on the first interface). An empty list selects the default. Changes take effect at the
+            next start.'
+          - The default for a new VM is disk, then cdrom.
+        type: list
+        elements: str
+        version_added: 0.14.0
+      quiesce_replicas: &id054
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -573,7 +592,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id053
+      quiesce_backups: &id055
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -583,7 +602,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id054
+      ha: &id056
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -597,7 +616,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id055
+      max_loss: &id057
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -606,7 +625,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id056
+      on_crash: &id058
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -616,7 +635,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id057
+      autostart: &id059
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -626,13 +645,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id058
+      autostart_order: &id060
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id059
+      autostart_delay: &id061
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -663,39 +682,41 @@ options:
       memory: *id022
       max_vcpus: *id023
       max_memory: *id024
-      image: *id025
-      disk: *id026
-      cdrom: *id027
-      image_streaming: *id028
-      pool: *id029
-      security_groups: *id030
-      disk_rate_limit: *id031
-      disk_iops_limit: *id032
-      network_rate_limit: *id033
-      hostname: *id034
-      user_data: *id035
-      network_config: *id036
-      dns_servers: *id037
-      firmware: *id038
-      graphics: *id039
-      os: *id040
-      disk_bus: *id041
-      nic_model: *id042
-      clock: *id043
-      tpm: *id044
-      secure_boot: *id045
-      hyperv: *id046
-      drivers: *id047
-      generation_id: *id048
-      smbios_uuid: *id049
-      smbios_serial: *id050
-      secure_boot_2023: *id051
-      quiesce_replicas: *id052
-      quiesce_backups: *id053
-      ha: *id054
-      max_loss: *id055
-      on_crash: *id056
-      autostart: *id057
-      autostart_order: *id058
-      autostart_delay: *id059
+      cpu_model: *id025
+      image: *id026
+      disk: *id027
+      cdrom: *id028
+      image_streaming: *id029
+      pool: *id030
+      security_groups: *id031
+      disk_rate_limit: *id032
+      disk_iops_limit: *id033
+      network_rate_limit: *id034
+      hostname: *id035
+      user_data: *id036
+      network_config: *id037
+      dns_servers: *id038
+      firmware: *id039
+      graphics: *id040
+      os: *id041
+      disk_bus: *id042
+      nic_model: *id043
+      clock: *id044
+      tpm: *id045
+      secure_boot: *id046
+      hyperv: *id047
+      drivers: *id048
+      generation_id: *id049
+      smbios_uuid: *id050
+      smbios_serial: *id051
+      secure_boot_2023: *id052
+      boot_order: *id053
+      quiesce_replicas: *id054
+      quiesce_backups: *id055
+      ha: *id056
+      max_loss: *id057
+      on_crash: *id058
+      autostart: *id059
+      autostart_order: *id060
+      autostart_delay: *id061
 """

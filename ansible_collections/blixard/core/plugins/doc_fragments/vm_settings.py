@@ -57,12 +57,21 @@ options:
     aliases:
       - max_memory_mib
     version_added: 0.2.0
+  cpu_model:
+    description:
+      - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with all
+        features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU baseline.
+        Changes take effect at the next start.'
+      - C(blixard cluster platform --cpu-models) lists the models.
+    type: str
+    version_added: 0.14.0
   image:
     description:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the
-        newest version that belongs to the VM''s tenant or is shared, at the time the VM is created. Cannot
-        be changed later.'
-      - Required for a new VM.
+        newest version that belongs to the VM''s tenant or is shared, at the time the VM is created. A
+        new VM without an image gets an empty root disk, and needs a disk size and either a CD-ROM or
+        network boot. Cannot be changed later.'
+      - The default for a new VM is no image.
     type: str
   disk:
     description:
@@ -76,8 +85,8 @@ options:
   cdrom:
     description:
       - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file). Empty:
-        no disc. The guest boots from the disc if its root disk is not bootable. A change applies to a
-        running guest immediately.'
+        no disc. By default, the guest boots from the disc if its root disk is not bootable. A change
+        applies to a running guest immediately.'
     type: str
     version_added: 0.2.0
   image_streaming:
@@ -174,7 +183,7 @@ options:
   graphics:
     description:
       - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
-        Changes take effect at the next start.'
+        A new VM without an image gets vnc by default. Changes take effect at the next start.'
       - The default for a new VM is V(none).
       - With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port is opened
         on the node.
@@ -289,6 +298,15 @@ options:
         BitLocker first, or it asks for its recovery key. New variables always get these certificates.
         Changes take effect at the next start.
     type: bool
+    version_added: 0.14.0
+  boot_order:
+    description:
+      - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
+        (PXE on the first interface). An empty list selects the default. Changes take effect at the next
+        start.'
+      - The default for a new VM is disk, then cdrom.
+    type: list
+    elements: str
     version_added: 0.14.0
   quiesce_replicas:
     description:

@@ -53,6 +53,8 @@ SPEC_FIELDS = {
     'smbios_serial': 'smbios_serial',
     'secure_boot_2023': 'secure_boot_2023',
     'deletion_protection': 'deletion_protection',
+    'boot_order': 'boot_order',
+    'cpu_model': 'cpu_model',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
@@ -74,10 +76,20 @@ KINDS = {
     'pool': 'pool',
     'security_groups': 'security_group',
     'dns_servers': 'ip_address',
+    'boot_order': 'boot_device',
 }
 """Option -> how its value is written, unless the value is plain."""
 
-CLEARABLE = ['description', 'user_data', 'network_config', 'cdrom', 'drivers', 'smbios_uuid', 'smbios_serial']
+CLEARABLE = [
+    'description',
+    'user_data',
+    'network_config',
+    'cdrom',
+    'drivers',
+    'smbios_uuid',
+    'smbios_serial',
+    'cpu_model',
+]
 """The options for which an empty string is a value."""
 
 SECRETS = ['user_data']

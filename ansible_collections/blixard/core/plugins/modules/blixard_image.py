@@ -232,6 +232,7 @@ image:
     metadata: {os: debian}
     holders: [demo1]
     damaged_on: []
+    is_iso: false
     created_at_ms: 1790000000000
     used_by: 1
     placing: {replicas: 0, pins: [], prefetch: []}

@@ -59,6 +59,7 @@ images:
       metadata: {os: debian}
       holders: [demo1]
       damaged_on: []
+      is_iso: false
       created_at_ms: 1790000000000
       used_by: 1
 msg:

@@ -24,7 +24,8 @@ options:
     description:
       - V(present) ensures that the VM exists and does not change its power state. A new VM is not
         started.
-      - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(image).
+      - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(image),
+        or else O(disk) and either O(cdrom) or network boot in O(boot_order).
       - V(running) is an alias of V(started). Added in version 0.11.0.
       - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
         VM cannot be paused. Added in version 0.2.0.

@@ -116,6 +116,7 @@ def image(**changes):
         "holders": ["demo1"],
         "created_at_ms": 1,
         "used_by": 0,
+        "is_iso": False,
     }
     return dict(shown, **changes)
 

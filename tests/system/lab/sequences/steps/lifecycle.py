@@ -8,7 +8,8 @@ from random import Random
 
 from blixard.model.pool import DEFAULT_POOL
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.system.lab.sequences.cluster import IMAGE, TIMEOUT_SECONDS, Cluster
+from tests.support.vm.installer import INSTALLED
+from tests.system.lab.sequences.cluster import IMAGE, INSTALLER, TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
     POOLS,
     ROOT,
@@ -27,27 +28,41 @@ ROOT_MIB = 2
 
 @dataclass(frozen=True)
 class Create(Step):
-    """Create a running VM without volumes."""
+    """Create a running VM without volumes.
+
+    With the source ``iso``, the VM has no image, and an installer writes the image's content.
+    """
 
     pool: str
+    source: str = "image"
 
     weight = 0.3
 
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms) < VMS_MAX:
-            yield from (cls(model.new_name("v"), pool) for pool in (DEFAULT_POOL, *POOLS))
+            for pool in (DEFAULT_POOL, *POOLS):
+                yield from (cls(model.new_name("v"), pool, source) for source in ("image", "iso"))
 
     def run(self, cluster: Cluster, model: Model) -> None:
+        installs = self.source == "iso"
         spec = VmSpec(
             name=self.vm,
-            image=IMAGE,
+            image="" if installs else IMAGE,
+            cdrom=INSTALLER if installs else "",
             vcpus=1,
             memory_mib=MEMORY_MIB,
             disk_mib=ROOT_MIB,
             pool=self.pool,
         )
         cluster.client.create_vm(spec, power=Power.RUNNING)
+        if installs:
+            cluster.client.wait_vm(
+                self.vm,
+                [WaitCondition.CONSOLE],
+                console_text=INSTALLED,
+                timeout_seconds=TIMEOUT_SECONDS,
+            )
 
     def apply(self, model: Model) -> None:
         model.vms[self.vm] = Vm({ROOT: Disk(ROOT_MIB, self.pool)}, Power.RUNNING)
