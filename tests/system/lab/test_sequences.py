@@ -24,7 +24,7 @@ from tests.system.lab.sequences.model import Disk, Fill
 from tests.system.lab.sequences.runner import is_blocked_by, run
 from tests.system.lab.sequences.sequence import coverage_gaps, generate, parse
 
-SHORT_SEED, SHORT_STEPS = 8446, 29
+SHORT_SEED, SHORT_STEPS = 2739, 39
 """After a change to the steps, `--find-seed --steps N` finds a new seed."""
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="entering the hosts needs root")
