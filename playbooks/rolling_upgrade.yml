@@ -1,7 +1,7 @@
 ---
 # Install another version of Blixard. The daemons restart one at a time, and the leader restarts
 # last. Guests keep running and are not migrated:
-#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.13.0-py3-none-any.whl
+#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.14.0-py3-none-any.whl
 # The run stops if a host fails. Run the playbook again, with the new or the old wheel, to process
 # the remaining hosts. The playbook runs on the inventory group blixard. To list the variables:
 #   ansible-doc -t role blixard.core.node

@@ -232,6 +232,133 @@ releases:
       name: blixard_security_group_info
       namespace: ''
     release_date: '2026-12-28'
+  0.14.0:
+    changes:
+      bugfixes:
+      - blixard_backup, blixard_vm_adopt, blixard_vm_import - fail if the VM or volume
+        exists and belongs to another tenant.
+      - blixard_backup_schedule, blixard_image, blixard_network, blixard_pool, blixard_security_group,
+        blixard_token - ``state=absent`` and ``state=pruned`` fail if the resource
+        does not belong to the task's tenant. The tenant was ignored.
+      - blixard_ha_info - a VM that is down is no longer reported as ``protected``.
+      - blixard_image, blixard_network, blixard_pool, blixard_security_group, blixard_volume
+        - in check mode, the deletion of a resource that is in use causes a warning
+        instead of a failure, because an earlier task may remove its users.
+      - blixard_image, blixard_vm, blixard_volume - check mode accepts a pool, volume,
+        image or drivers disc that an earlier task creates.
+      - blixard_image_export, blixard_vm_copy, blixard_vm_export - check mode shows
+        a diff if an earlier task creates the image or VM.
+      - blixard_network_info - list a node that cannot provide a network in ``missing_on``.
+      - blixard_security_group - do not report a change if only the order of the rules
+        differs.
+      - blixard_token - ``state=absent`` with a ``name`` or ``session`` of ``null``
+        revoked an unrelated token.
+      - blixard_vm - after a change of a leased address, the condition ``address``
+        waits for the new address.
+      - blixard_vm - wait until the node has applied a change, and fail with the node's
+        reason. A second run tries again.
+      - blixard_vm_import - keep the boot disk, firmware, buses and MAC addresses
+        of an oVirt or RHV export.
+      - blixard_vm_recover - a VM on a shared pool that is being deleted can fail
+        over, which finishes the deletion.
+      - blixard_volume - fail if the move to the requested pool has failed.
+      - brief callback - print the diff of every item of a loop.
+      - node role - restart the nodes that are cut off from the leader first, and
+        warn before a restart that interrupts the quorum.
+      - relay role - renew a certificate of the relay's private CA that expires within
+        30 days, and fail if another certificate has expired.
+      minor_changes:
+      - blixard_backup - add ``pool``, the storage pool for a restored VM or disk.
+      - blixard_cluster_info - each node has ``faults``, which says why the node is
+        unhealthy.
+      - blixard_cluster_info - return ``problems``, the list that ``blixard status``
+        shows, and ``fault_tolerance``.
+      - blixard_ha_info - return the expected time of each failover in ``failover_seconds``
+        and ``delay_reason``.
+      - blixard_image - the returned image has ``is_iso``. The task reports one change
+        when it marks an ISO file that an older version imported.
+      - blixard_image, blixard_network, blixard_pool - warn if ``tenant`` takes the
+        resource away from another tenant.
+      - blixard_network - ``trunk`` accepts a list.
+      - blixard_network - return the nodes that cannot provide the network as ``network.unavailable``.
+      - blixard_node, blixard_node_info - return ``reserved_memory_mib`` in a node's
+        ``load``.
+      - blixard_pool - warn about a mount that is unsafe for automatic failover.
+      - blixard_pool, blixard_pool_info - return each node's file system, its mount
+        options, and whether the mount is safe for automatic failover.
+      - blixard_security_group - accept a list of ports, the protocol ``all``, and
+        a label that is written as a mapping.
+      - blixard_security_group - accept further protocols, IP protocol numbers, and
+        service names such as ``ssh``.
+      - blixard_security_group - add the option ``allowed_addresses``, and the rule
+        options ``group`` and ``description``.
+      - blixard_security_group - warn about a label that no VM has, and about a group
+        that does not exist.
+      - blixard_vm - ``description`` may have several lines.
+      - blixard_vm - ``wait_for`` accepts ``updated``, ``disks_moved`` and ``applied``.
+        Pending changes cause a warning.
+      - blixard_vm - add the option ``dns_servers``.
+      - blixard_vm - add the option ``user``, which names the image's default user.
+      - blixard_vm, blixard_vms - a new VM without ``image`` gets an empty root disk,
+        if it has ``disk`` and either ``cdrom`` or network boot.
+      - blixard_vm, blixard_vms - add ``bus`` to the entries of ``disks``.
+      - blixard_vm, blixard_vms - add ``generation_id``, ``smbios_uuid``, ``smbios_serial``
+        and ``secure_boot_2023``.
+      - blixard_vm, blixard_vms - add the options ``boot_order`` and ``cpu_model``.
+      - blixard_vm, blixard_vms, blixard_volume - add ``deletion_protection``, which
+        makes ``state=absent``, ``purge`` and a restore with ``replace`` fail.
+      - blixard_vm_import - keep the SMBIOS UUID, the serial number and the bus of
+        each disk.
+      - blixard_vm_info - return the verification after a failover in ``status.protection.verification``.
+      - blixard_vm_recover - also fail over a VM that is down on a reachable node,
+        because of a lost pool, a full disk or a hung libvirtd.
+      - blixard_vm_snapshot - add ``disk_only``, which takes a snapshot of a running
+        VM without its memory.
+      - blixard_volume - add ``wait_for_move``. A move that is still running causes
+        a warning.
+      - modules - accept choices in any letter case, and ignore spaces around names,
+        label keys and label values.
+      - modules, lookup and inventory plugin - warn about a filter, limit or checksum
+        that is ``null`` or empty.
+      release_summary: Tasks wait for live changes. Installation from an ISO, guest
+        identity, deletion protection and undelete.
+      security_fixes:
+      - 'blixard_security_group - reject the rule ``{}``, which allowed everything.
+        Write ``{protocol: any}`` instead.'
+      - modules - an option that is ``null`` fails the task if omitting the option
+        grants access. This applies to the fields of a security group rule, ``egress``,
+        ``security_groups``, ``vlan``, the ``tenant`` of a network or pool, the ``tenants``
+        and ``ttl`` of a token, the ``text`` of a policy, and ``keep.prefix``. Use
+        ``omit`` to leave such an option out.
+    fragments:
+    - 0.14.0.yml
+    - awaited-changes.yml
+    - check-mode-site.yml
+    - deletion-protection.yml
+    - failover-verification.yml
+    - first-boot.yml
+    - guest-identity.yml
+    - installation.yml
+    - missing-values.yml
+    - pool-fencing.yml
+    - pools-and-snapshots.yml
+    - problems.yml
+    - restart-order.yml
+    - security-group-rules.yml
+    - tenant-binding.yml
+    - typed-values.yml
+    - unhealthy-hosts.yml
+    modules:
+    - description: Undelete or purge a deleted Blixard VM
+      name: blixard_deleted_vm
+      namespace: ''
+    - description: List the deleted VMs that a Blixard cluster retains
+      name: blixard_deleted_vm_info
+      namespace: ''
+    - description: Set how long a Blixard cluster retains deleted VMs
+      name: blixard_vm_retention
+      namespace: ''
+    release_date: '2026-12-31'
   0.2.0:
     changes:
       minor_changes:
