@@ -10,6 +10,8 @@
   gather_facts: false
   vars:
     dist: "{{ playbook_dir }}/../.cache/dist"
+    needs_wheel: >-
+      {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_deb', default='') is not all }}
   tasks:
     - name: Build Blixard from this checkout
       ansible.builtin.command:
@@ -28,11 +30,13 @@
       register: built
       changed_when: false
       check_mode: false
+      when: needs_wheel | bool
 
     - name: Use the wheel on all hosts
       ansible.builtin.set_fact:
         blixard_wheel: "{{ dist }}/{{ built.stdout | regex_search('filename=(\\S+)', '\\1') | first }}"
       run_once: true
+      when: needs_wheel | bool
 
 - name: Set up the hosts
   ansible.builtin.import_playbook: blixard.core.bootstrap

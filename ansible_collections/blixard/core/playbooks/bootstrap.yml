@@ -1,7 +1,8 @@
 ---
 # Form a cluster from hosts that have SSH and Python. Run the playbook again to apply changes or to
 # add hosts:
-#   ansible-playbook -i INVENTORY blixard.core.bootstrap -e blixard_wheel=blixard-VERSION-py3-none-any.whl
+#   ansible-playbook -i INVENTORY blixard.core.bootstrap -e blixard_deb=blixard_VERSION_amd64.deb
+# To install a wheel, set blixard_wheel instead.
 # Nothing is built on the controller. The playbook runs on the inventory group blixard, and on the
 # optional group blixard_relay. To list the variables:
 #   ansible-doc -t role blixard.core.node blixard.core.cluster blixard.core.relay

@@ -1,9 +1,11 @@
 ---
 # Install another version of Blixard. The daemons restart one at a time, and the leader restarts
 # last. Guests keep running and are not migrated:
-#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.14.0-py3-none-any.whl
-# The run stops if a host fails. Run the playbook again, with the new or the old wheel, to process
-# the remaining hosts. The playbook runs on the inventory group blixard. To list the variables:
+#   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_deb=blixard_VERSION_amd64.deb
+# To install a wheel, set blixard_wheel instead.
+# The run stops if a host fails. Run the playbook again, with the new or the old version, to process
+# the remaining hosts. The playbook runs on the inventory group blixard, and on the optional group
+# blixard_relay. To list the variables:
 #   ansible-doc -t role blixard.core.node
 - name: Check the health of the cluster
   hosts: blixard
@@ -39,6 +41,15 @@
   any_errors_fatal: true
   roles:
     - blixard.core.node
+
+- name: Upgrade the relays
+  hosts: "{{ groups.blixard_relay | default('!all', true) }}" # a missing group would cause a warning
+  become: true
+  gather_subset: [min]
+  serial: 1
+  any_errors_fatal: true
+  roles:
+    - blixard.core.relay
 
 - name: Verify the upgrade
   hosts: blixard

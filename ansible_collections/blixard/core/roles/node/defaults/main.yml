@@ -1,5 +1,6 @@
 ---
 # Documentation of these variables: ansible-doc -t role blixard.core.node
+blixard_deb: ""
 blixard_wheelhouse: ""
 blixard_index_url: ""
 blixard_settings: {}

@@ -5,18 +5,26 @@ argument_specs:
     version_added: 0.4.0
     author: Blixard contributors (!UNKNOWN)
     description:
-      - Installs libvirt and QEMU from the distribution, and installs the daemon from a wheel into a
-        dedicated virtual environment, C(/opt/blixard/VERSION). C(/opt/blixard/current) links to the
-        active version.
-      - A host that is up to date is not changed. If the wheel or the settings change, the daemons
+      - Installs libvirt and QEMU from the distribution, and installs the daemon from its Debian
+        package or from a wheel. A wheel gets a dedicated virtual environment, C(/opt/blixard/VERSION),
+        and C(/opt/blixard/current) links to the active version.
+      - A host that is up to date is not changed. If the version or the settings change, the daemons
         restart one host at a time. Guests keep running.
     options:
+      blixard_deb:
+        description:
+          - Path of Blixard's Debian package on the controller, as built by C(scripts/build-release).
+          - Either this variable or O(blixard_wheel) is required. If both are set, the package is used.
+          - The package contains all Python dependencies, and takes over an installation from a wheel.
+          - A relative path is searched next to the playbook, then in the current directory.
+        type: str
+        default: ""
+        version_added: 0.14.0
       blixard_wheel:
         description:
           - Path of Blixard's wheel on the controller, as built by C(pip wheel --no-deps .).
           - A relative path is searched next to the playbook, then in the current directory.
         type: path
-        required: true
       blixard_wheelhouse:
         description:
           - Path of a tar archive on the controller that contains the wheels of Blixard's

@@ -13,6 +13,7 @@
         dest: /usr/bin/blixard-guard
         state: link
         force: "{{ ansible_check_mode }}" # in check mode, the link to this version may be missing
+      when: not blixard_deb
 
     - name: Install the guard's systemd unit
       ansible.builtin.copy:
@@ -21,6 +22,7 @@
         remote_src: true
         mode: "0644"
       register: blixard_guard_copied
+      when: not blixard_deb
 
     - name: Create the drop-in directory of the guard's unit
       ansible.builtin.file:
@@ -58,10 +60,11 @@
         name: blixard-guard.service
         enabled: false
         state: stopped
-      when: blixard_guard_installed.stat.exists
+      when: blixard_guard_installed.stat.exists or blixard_deb | length > 0
 
     - name: Remove the guard's files
       ansible.builtin.file:
         path: "{{ item }}"
         state: absent
       loop: ["{{ blixard_guard_unit }}", "{{ blixard_guard_unit }}.d/watchdog.conf", /usr/bin/blixard-guard]
+      when: not blixard_deb

@@ -1,24 +1,13 @@
 ---
-# The wheel is copied to the version's directory last, so an interrupted installation is repeated.
-- name: Create the directories
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: directory
-    mode: "0755"
-  loop: ["{{ blixard_home }}", /etc/blixard]
+- name: Require the package or the wheel
+  ansible.builtin.fail:
+    msg: Set blixard_deb to the path of Blixard's Debian package, or blixard_wheel to the path of its wheel.
+  when: not blixard_deb and not blixard_wheel | default('')
 
-- name: Copy the wheel
-  ansible.builtin.copy:
-    src: "{{ blixard_wheel_path }}"
-    dest: /opt/blixard/
-    mode: "0644"
-  register: blixard_copied
+- name: Install from the Debian package
+  ansible.builtin.include_tasks: deb.yml
+  when: blixard_deb | length > 0
 
-- name: Check whether the wheel is installed
-  ansible.builtin.stat:
-    path: "{{ blixard_home }}/installed.whl"
-  register: blixard_installed
-
-- name: Install the wheel
-  ansible.builtin.include_tasks: venv.yml
-  when: not ansible_check_mode and blixard_installed.stat.checksum | default('') != blixard_copied.checksum
+- name: Install from the wheel
+  ansible.builtin.include_tasks: wheel.yml
+  when: not blixard_deb

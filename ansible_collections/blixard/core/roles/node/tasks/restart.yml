@@ -23,16 +23,21 @@
   changed_when: true # shows the message even if Ansible hides unchanged tasks
   when: blixard_quorum_needs_node | bool
 
+- name: Install the package, which restarts the guard and the daemon
+  ansible.builtin.import_tasks: deb_install.yml
+  when: blixard_restarts_by_package
+
 - name: Restart the guard
   ansible.builtin.systemd_service:
     name: blixard-guard.service
     state: restarted
-  when: blixard_runs_guard | bool and not ansible_check_mode
+  when: not blixard_restarts_by_package and blixard_runs_guard | bool and not ansible_check_mode
 
 - name: Restart the daemon
   ansible.builtin.systemd_service:
     name: blixardd.service
     state: restarted
+  when: not blixard_restarts_by_package
 
 # Without this wait, the next restart could cost the cluster its quorum.
 - name: Wait until the node has rejoined the cluster

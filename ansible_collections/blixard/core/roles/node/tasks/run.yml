@@ -27,6 +27,7 @@
   loop: "{{ blixard_host_files | dict2items }}"
   loop_control:
     label: "{{ item.value }}"
+  when: not blixard_deb
 
 - name: Configure write access to the backup stores
   ansible.builtin.include_tasks: backups.yml
@@ -57,6 +58,7 @@
   loop: "{{ blixard_links | dict2items }}"
   loop_control:
     label: "{{ item.key }}"
+  when: not blixard_deb
 
 - name: Set up the guard and the watchdog for high availability
   ansible.builtin.include_tasks: guard.yml
@@ -86,10 +88,12 @@
       {{ ['find'] + blixard_startup_files + blixard_startup_relay_files
          + ['-maxdepth', '0', '-newercm', blixard_socket] }}
   vars:
-    blixard_startup_files:
+    blixard_startup_files: >-
+      {{ ['/etc/blixard/blixard.toml']
+         + (['/usr/lib/systemd/system/blixardd.service'] if blixard_deb else blixard_wheel_files) }}
+    blixard_wheel_files:
       - /opt/blixard/current
       - /opt/blixard/current/installed.whl
-      - /etc/blixard/blixard.toml
       - /etc/systemd/system/blixardd.service
     # In check mode, these files may not exist yet.
     blixard_startup_relay_files: >-

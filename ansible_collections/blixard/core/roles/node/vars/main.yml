@@ -1,8 +1,14 @@
 ---
-blixard_home: /opt/blixard/{{ (blixard_wheel | basename).split('-')[1] }}
+blixard_home: >-
+  {{ '/usr/lib/blixard' if blixard_deb else '/opt/blixard/' ~ (blixard_wheel | basename).split('-')[1] }}
+blixard_deb_copy: /var/cache/blixard/blixard.deb
+blixard_deb_marker: /var/cache/blixard/installed
+blixard_restarts_by_package: false
 
 # Ansible looks for a relative path beside the playbook. A playbook that is run by name lies inside the collection,
 # so the current directory is tried as well.
+blixard_deb_path: >-
+  {{ lookup('ansible.builtin.first_found', [blixard_deb], skip=true) or ['.' | realpath, blixard_deb] | path_join }}
 blixard_wheel_path: >-
   {{ lookup('ansible.builtin.first_found', [blixard_wheel], skip=true)
      or ['.' | realpath, blixard_wheel] | path_join }}

@@ -1,5 +1,6 @@
 ---
 # Documentation of these variables: ansible-doc -t role blixard.core.relay
+blixard_deb: ""
 blixard_relay_names: ["{{ ansible_host | default(inventory_hostname) }}"]
 blixard_relay_port: 443
 blixard_relay_discovery_port: 7842

@@ -5,7 +5,7 @@ argument_specs:
     version_added: 0.12.0
     author: Blixard contributors (!UNKNOWN)
     description:
-      - Installs Blixard from a wheel, creates the relay's certificate and token, opens its ports,
+      - Installs Blixard from its Debian package or a wheel, creates the relay's certificate and token, opens its ports,
         and starts C(blixard-relay.service). The host needs neither libvirt nor a node, but may
         also be a node.
       - A change of the tokens, the peer IDs or the certificate needs no restart. Any other change
@@ -13,10 +13,16 @@ argument_specs:
       - The variables C(blixard_wheelhouse), C(blixard_index_url), C(blixard_firewall) and
         C(blixard_nftables_chain) apply as in the role C(blixard.core.node).
     options:
+      blixard_deb:
+        description:
+          - Path of Blixard's Debian package on the controller, as built by C(scripts/build-release).
+          - Either this variable or O(blixard_wheel) is required. If both are set, the package is used.
+        type: str
+        default: ""
+        version_added: 0.14.0
       blixard_wheel:
         description: Path of Blixard's wheel on the controller, as built by C(pip wheel --no-deps .).
         type: path
-        required: true
       blixard_relay_names:
         description:
           - The DNS names and IP addresses at which nodes reach the relay. The generated certificate

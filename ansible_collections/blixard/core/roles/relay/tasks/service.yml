@@ -9,6 +9,7 @@
   loop_control:
     label: "{{ item.value }}"
   register: blixard_relay_copied
+  when: not blixard_deb
 
 - name: Create the account
   ansible.builtin.command:
@@ -21,6 +22,7 @@
     path: "{{ blixard_relay_drop_in | dirname }}"
     state: directory
     mode: "0755"
+  when: not blixard_deb
 
 # The host may also be a node, whose version /usr/bin/blixard must keep following.
 - name: Run the relay from this version
@@ -32,6 +34,7 @@
       ExecStart=
       ExecStart={{ blixard_relay_home }}/bin/blixard relay run --config {{ blixard_relay_directory }}/relay.toml
     mode: "0644"
+  when: not blixard_deb
 
 - name: Open the firewall ports
   ansible.builtin.include_role:
@@ -62,14 +65,9 @@
     # also catches a restart that an interrupted run missed.
     - name: Find files that changed since the relay started
       ansible.builtin.command:
-        argv:
-          - find
-          - "{{ blixard_relay_home }}/installed.whl"
-          - "{{ blixard_relay_directory }}/relay.toml"
-          - "{{ blixard_relay_drop_in }}"
-          - /etc/systemd/system/blixard-relay.service
-          - -newercm
-          - /run/blixard-relay
+        argv: >-
+          {{ ['find', blixard_relay_directory ~ '/relay.toml'] + blixard_relay_program_files
+             + ['-newercm', '/run/blixard-relay'] }}
       register: blixard_relay_newer
       changed_when: false
       failed_when: false # the directory is missing while the relay is not running

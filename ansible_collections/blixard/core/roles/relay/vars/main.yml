@@ -2,7 +2,8 @@
 blixard_relay_directory: /etc/blixard-relay
 blixard_relay_group: blixard-relay
 blixard_relay_node_directory: /etc/blixard/relay
-blixard_relay_home: /opt/blixard/{{ (blixard_wheel | basename).split('-')[1] }}
+blixard_relay_home: >-
+  {{ '/usr/lib/blixard' if blixard_deb else '/opt/blixard/' ~ (blixard_wheel | basename).split('-')[1] }}
 
 blixard_relay_uses_tokens: "{{ blixard_relay_tokens | length > 0 or blixard_relay_peer_ids | length == 0 }}"
 
@@ -27,4 +28,7 @@ blixard_relay_local_address: >-
 blixard_relay_host_files:
   systemd/blixard-relay.service: /etc/systemd/system/blixard-relay.service
   sysusers.d/blixard-relay.conf: /usr/lib/sysusers.d/blixard-relay.conf
+blixard_relay_program_files: >-
+  {{ ['/usr/lib/systemd/system/blixard-relay.service'] if blixard_deb
+     else [blixard_relay_home ~ '/installed.whl', blixard_relay_drop_in, '/etc/systemd/system/blixard-relay.service'] }}
 blixard_relay_drop_in: /etc/systemd/system/blixard-relay.service.d/version.conf

@@ -1,0 +1,139 @@
+"""Bare lab hosts that are managed with only the files of a release."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from tests.support.clusters.lab import Lab
+from tests.support.programs.daemon import ROOT
+
+BIN = Path(sys.executable).parent
+HEARTBEAT = """#!/bin/sh
+while :; do echo "ALIVE $(cat /proc/sys/kernel/random/boot_id)"; sleep 1; done &
+"""
+
+
+class Hosts:
+    """Runs playbooks and commands on the hosts, which can reach no Python package index."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.run = lab.run_on
+        self._collections = lab.directory / "collections"
+
+    def install_collection(self, release: Path) -> None:
+        """Install the release's collection for `play`."""
+        (archive,) = release.glob("blixard-core-*.tar.gz")
+        done = self._ansible("ansible-galaxy", "collection", "install", "--force", archive)
+        assert done.returncode == 0, done.stdout
+
+    def write_inventory(self, nodes: dict[str, Any], relays: list[str]) -> None:
+        """Write an inventory without the lab's wheelhouse. `nodes` has each node's variables."""
+        common = json.loads((self.lab.directory / "inventory.json").read_text())["lab"]["vars"]
+        inventory = {
+            "all": {"vars": common},
+            "blixard": {"hosts": nodes},
+            "blixard_relay": {"hosts": dict.fromkeys(relays)},
+        }
+        (self.lab.directory / "hosts.json").write_text(json.dumps(inventory))
+
+    def try_play(
+        self, name: str, *options: str, **variables: Path
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a playbook of the collection, and return the result even if the playbook failed."""
+        extra = json.dumps(variables, default=str)
+        return self._ansible(
+            "ansible-playbook", "-i", "hosts.json", "-e", extra, *options, f"blixard.core.{name}"
+        )
+
+    def play(self, name: str, *options: str, **variables: Path) -> int:
+        """Run a playbook of the collection, and return the number of changes."""
+        done = self.try_play(name, *options, **variables)
+        assert done.returncode == 0, done.stdout[-4000:]
+        counts = re.findall(r" ok=\d+ +changed=(\d+)", done.stdout)
+        assert counts
+        return sum(map(int, counts))
+
+    def share(self, file: Path) -> str:
+        """Copy a file to all hosts, and return its path there."""
+        shutil.copy(file, self.lab.directory / "shared")
+        return f"/mnt/shared/{file.name}"
+
+    def apt(self, host: str, arguments: str) -> str:
+        """Run apt-get. The lab's own libvirtd.conf would otherwise cause a prompt."""
+        options = "--yes --option Dpkg::Options::=--force-confold"
+        output = self.run(
+            host, f"DEBIAN_FRONTEND=noninteractive apt-get {options} {arguments} 2>&1"
+        )
+        print(output)
+        return output
+
+    def start_guest(self, host: str, options: str = "") -> None:
+        """Start a VM on a host, and name the VM after the host."""
+        image = ROOT / ".cache/guest/tiny-debian.qcow2"
+        image.parent.mkdir(parents=True, exist_ok=True)
+        subprocess.run([ROOT / "scripts/guest-image", image], check=True)
+        (self.lab.directory / "shared/heartbeat").write_text(HEARTBEAT)
+        self.run(host, f"blixard image import {self.share(image)} --name tiny --version 1")
+        self.run(
+            host,
+            f"blixard vm create {host} --node {host} --image tiny:1 --memory 128MiB "
+            f"--user-data /mnt/shared/heartbeat {options}",
+        )
+
+    def guests(self, host: str) -> str:
+        """Wait for a heartbeat of the host's guests, and return their boot IDs and process IDs."""
+        found = self.run(host, (ROOT / "molecule/shared/guests.sh").read_text())
+        assert "boot:" in found
+        return found
+
+    def services(self, host: str) -> dict[str, str]:
+        """Return the installation directory from which each running service was started."""
+        found = {}
+        for unit in ("blixardd", "blixard-guard", "blixard-relay"):
+            pid = self.run(host, f"systemctl show --property=MainPID --value {unit}")
+            if pid != "0":
+                assert self.run(host, f"systemctl is-enabled {unit}") == "enabled"
+                found[unit] = self.run(host, f"cat /proc/{pid}/cmdline").partition("/bin/")[0]
+        return found
+
+    def member_states(self) -> list[str]:
+        """Return the state of each member of node1's cluster."""
+        status = json.loads(self.run("node1", "blixard cluster status --output json"))
+        return [member["state"] for member in status["members"]]
+
+    def _ansible(self, program: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        settings = {"ANSIBLE_COLLECTIONS_PATH": str(self._collections), "ANSIBLE_PIPELINING": "1"}
+        done = subprocess.run(
+            [BIN / program, *arguments],
+            cwd=self.lab.directory,
+            env=os.environ | settings,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        print(done.stdout)
+        return done
+
+
+@contextmanager
+def bare_hosts(name: str, *options: str) -> Iterator[Hosts]:
+    """Start a lab in which odd hosts run Debian 13, and even hosts run Debian 12."""
+    lab = Lab(name)
+    lab("down")
+    try:
+        lab("up", "--bare", "--release", "trixie,bookworm", *options)
+        yield Hosts(lab)
+    finally:
+        lab("down")

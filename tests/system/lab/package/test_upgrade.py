@@ -1,0 +1,82 @@
+"""The Debian package takes over a cluster that version 0.13.0 installed from its wheel."""
+
+from __future__ import annotations
+
+import subprocess
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from tests.support.clusters.lab import TIMEOUT_S
+from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
+from tests.system.compatibility.version import V0_13
+from tests.system.lab.package.hosts import BIN, Hosts, bare_hosts
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
+
+NODES = ("node1", "node2", "node3")
+RELAY = "node4"
+
+
+def build_old_release(directory: Path) -> Path:
+    """Build the wheel and the collection of 0.13.0, and return the wheel."""
+    script = f"""
+        git -C "$0" archive --prefix=source/ {V0_13.commit} | tar -x
+        BLIXARD_WEB_LIBRARIES=skip "$1/python" -m pip wheel --quiet --no-deps ./source
+        "$1/ansible-galaxy" collection build source/ansible_collections/blixard/core
+    """
+    subprocess.run(["sh", "-ec", script, ROOT, BIN], cwd=directory, check=True)
+    (wheel,) = directory.glob("*.whl")
+    return wheel
+
+
+def assert_all_run_from(hosts: Hosts, prefix: str) -> None:
+    for node in NODES:
+        assert hosts.services(node) == {"blixardd": prefix, "blixard-guard": prefix}
+    assert hosts.services(RELAY) == {"blixard-relay": prefix}
+
+
+def upgrade_interval(hosts: Hosts, node: str) -> tuple[float, float]:
+    """Return when dpkg unpacked the daemon, and when the new daemon opened its socket."""
+    times = hosts.run(node, "stat --format=%.3Z /usr/bin/blixardd /run/blixard/api.sock")
+    unpacked, started = map(float, times.split())
+    assert unpacked < started
+    return unpacked, started
+
+
+def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_path: Path) -> None:
+    (wheelhouse,) = release.glob("*-wheelhouse.tar")
+    old = {"blixard_wheel": build_old_release(tmp_path), "blixard_wheelhouse": wheelhouse}
+    with bare_hosts("deb-upgrade", "--with-libvirt", "--hosts", "4") as hosts:
+        hosts.write_inventory(dict.fromkeys(NODES), relays=[RELAY])
+        hosts.install_collection(tmp_path)
+        hosts.play("bootstrap", **old)
+        hosts.start_guest("node1", "--copies 1 --ha restart")
+        hosts.start_guest("node2")
+        guests = [hosts.guests(node) for node in NODES[:2]]
+
+        def is_armed() -> bool:
+            return "guarded " in hosts.run("node1", "cat /run/blixard/guard/instructions")
+
+        wait_until(is_armed, "the guard protects the highly available guest")
+        hosts.install_collection(release)
+        assert hosts.play("rolling_upgrade", "--check", blixard_deb=package) > 0
+        assert_all_run_from(hosts, "/opt/blixard/0.13.0")
+
+        hosts.play("rolling_upgrade", blixard_deb=package)
+        assert_all_run_from(hosts, "/usr/lib/blixard")
+        assert hosts.member_states() == ["ready"] * 3
+        intervals = sorted(upgrade_interval(hosts, node) for node in NODES)
+        assert all(first[1] < second[0] for first, second in pairwise(intervals))
+        assert [hosts.guests(node) for node in NODES[:2]] == guests
+        wait_until(is_armed, "the new guard protects the highly available guest")
+
+        # The new feature level rules out 0.13.0 for a node, but a relay has no state.
+        refused = hosts.try_play("bootstrap", "--limit", RELAY, **old)
+        assert refused.returncode != 0
+        assert "apt-get remove blixard" in refused.stdout
+        hosts.apt(RELAY, "remove blixard")
+        hosts.play("bootstrap", "--limit", RELAY, **old)
+        assert hosts.services(RELAY) == {"blixard-relay": "/opt/blixard/0.13.0"}
