@@ -1,7 +1,10 @@
-"""Generates blixardd(8) from the daemon's options."""
+"""Generates blixardd(8) and blixard-guard(8) from the programs' options."""
 
 from __future__ import annotations
 
+import argparse
+
+from blixard.daemon.ha import guard_main
 from blixard.daemon.main import EXIT_CONFIG, EXIT_FAILED, build_parser
 from manual.roff import Page
 
@@ -27,11 +30,7 @@ def page() -> str:
         "acknowledged, runs VMs through libvirt, and serves the API over Unix sockets and TLS. "
         "Guests keep running when the daemon stops or crashes."
     )
-    out.section("OPTIONS")
-    for action in options._actions:
-        names = ", ".join(action.option_strings)
-        value = "" if action.nargs == 0 else f" {action.metavar or action.dest.upper()}"
-        out.entry(names + value, (action.help or "").replace("%%", "%"))
+    _add_options(out, options)
     out.section("SIGNALS")
     out.entry("SIGTERM, SIGINT", "Shut down. Calls in progress have a few seconds to finish.")
     out.section("EXIT STATUS")
@@ -43,3 +42,24 @@ def page() -> str:
         out.entry(path, meaning)
     out.see_also(("blixard", 1), ("blixard.toml", 5), ("libvirtd", 8))
     return out.text()
+
+
+def guard_page() -> str:
+    """Return the guard's page as roff."""
+    options = guard_main.build_parser()
+    out = Page("blixard-guard", 8, "fence the highly available guests of a Blixard node")
+    out.section("SYNOPSIS")
+    out.paragraph(options.format_usage().removeprefix("usage: "))
+    out.section("DESCRIPTION")
+    out.paragraph(options.description or "")
+    _add_options(out, options)
+    out.see_also(("blixard", 1), ("blixardd", 8))
+    return out.text()
+
+
+def _add_options(out: Page, options: argparse.ArgumentParser) -> None:
+    out.section("OPTIONS")
+    for action in options._actions:
+        names = ", ".join(action.option_strings)
+        value = "" if action.nargs == 0 else f" {action.metavar or action.dest.upper()}"
+        out.entry(names + value, (action.help or "") % vars(action))

@@ -32,7 +32,7 @@ def build(
         shutil.copytree(_DEBIAN, source / "debian")
         shutil.copytree(ROOT / "packaging", source / "packaging")
         shutil.copytree(ROOT / "docs/man", source / "man")
-        shutil.copy(ROOT / "CHANGELOG.md", source)
+        shutil.copy(ROOT / "CHANGELOG.md", source / "NEWS.md")
         for python in PYTHONS:
             (source / "wheels" / python).mkdir(parents=True)
             for wheel in (project, *dependencies[python]):
@@ -59,7 +59,7 @@ def _changelog(version: Version, built_at: datetime) -> str:
     maintainer = email.message_from_string((_DEBIAN / "control").read_text())["Maintainer"]
     return (
         f"blixard ({debian_version(version)}) unstable; urgency=medium\n\n"
-        "  * CHANGELOG.md.gz in this directory lists the changes.\n\n"
+        "  * NEWS.md.gz in this directory lists the changes.\n\n"
         f" -- {maintainer}  {email.utils.format_datetime(built_at)}\n"
     )
 

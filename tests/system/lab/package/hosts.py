@@ -1,4 +1,4 @@
-"""Bare lab hosts that are managed with only the files of a release."""
+"""Lab hosts that are managed with only the files of a release."""
 
 from __future__ import annotations
 
@@ -128,12 +128,12 @@ class Hosts:
 
 
 @contextmanager
-def bare_hosts(name: str, *options: str) -> Iterator[Hosts]:
+def lab_hosts(name: str, *options: str) -> Iterator[Hosts]:
     """Start a lab in which odd hosts run Debian 13, and even hosts run Debian 12."""
     lab = Lab(name)
     lab("down")
     try:
-        lab("up", "--bare", "--release", "trixie,bookworm", *options)
+        lab("up", "--release", "trixie,bookworm", *options)
         yield Hosts(lab)
     finally:
         lab("down")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.clusters.lab import TIMEOUT_S
-from tests.system.lab.package.hosts import bare_hosts
+from tests.system.lab.package.hosts import lab_hosts
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -16,7 +16,7 @@ NODE = {"blixardd": PREFIX, "blixard-guard": PREFIX}
 
 
 def test_bootstrap_on_debian_12_and_13(release: Path, package: Path) -> None:
-    with bare_hosts("deb-bootstrap") as hosts:
+    with lab_hosts("deb-bootstrap", "--bare") as hosts:
         hosts.install_collection(release)
         nodes = {"node1": {}, "node2": {}, "node3": {"blixard_witness": True}}
         hosts.write_inventory(nodes, relays=["node3"])
@@ -38,7 +38,7 @@ def test_bootstrap_on_debian_12_and_13(release: Path, package: Path) -> None:
 
 def test_apt_installs_upgrades_removes_and_purges_under_a_guest(package: Path) -> None:
     host = "node1"
-    with bare_hosts("deb-apt", "--hosts", "1") as hosts:
+    with lab_hosts("deb-apt", "--bare", "--hosts", "1") as hosts:
         shared = hosts.share(package)
         hosts.apt(host, "update")
         hosts.apt(host, f"install {shared}")

@@ -1,4 +1,4 @@
-"""The Debian package takes over a cluster that version 0.13.0 installed from its wheel."""
+"""The Debian package takes over installations in /opt/blixard."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.daemon import ROOT
 from tests.support.waiting import wait_until
 from tests.system.compatibility.version import V0_13
-from tests.system.lab.package.hosts import BIN, Hosts, bare_hosts
+from tests.system.lab.package.hosts import BIN, Hosts, lab_hosts
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -49,7 +49,7 @@ def upgrade_interval(hosts: Hosts, node: str) -> tuple[float, float]:
 def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_path: Path) -> None:
     (wheelhouse,) = release.glob("*-wheelhouse.tar")
     old = {"blixard_wheel": build_old_release(tmp_path), "blixard_wheelhouse": wheelhouse}
-    with bare_hosts("deb-upgrade", "--with-libvirt", "--hosts", "4") as hosts:
+    with lab_hosts("deb-upgrade", "--bare", "--with-libvirt", "--hosts", "4") as hosts:
         hosts.write_inventory(dict.fromkeys(NODES), relays=[RELAY])
         hosts.install_collection(tmp_path)
         hosts.play("bootstrap", **old)
@@ -80,3 +80,21 @@ def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_
         hosts.apt(RELAY, "remove blixard")
         hosts.play("bootstrap", "--limit", RELAY, **old)
         assert hosts.services(RELAY) == {"blixard-relay": "/opt/blixard/0.13.0"}
+
+
+def test_apt_takes_over_a_manual_installation_without_the_guard(package: Path) -> None:
+    host = "node1"
+    with lab_hosts("deb-takeover", "--hosts", "1") as hosts:
+        hosts.run(host, "systemctl disable --now blixard-guard")
+        assert hosts.services(host) == {"blixardd": "/opt/blixard"}
+        identity = "cat /etc/blixard/blixard.toml /var/lib/blixard/ca.pem"
+        before = hosts.run(host, identity)
+
+        hosts.apt(host, f"install {hosts.share(package)}")
+        assert hosts.services(host) == {"blixardd": "/usr/lib/blixard"}
+        assert hosts.run(host, identity) == before
+
+        hosts.run(host, "rm -r /opt/blixard")
+        hosts.lab("kill", host)
+        hosts.lab("start", host)
+        assert hosts.services(host) == {"blixardd": "/usr/lib/blixard"}
