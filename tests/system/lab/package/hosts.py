@@ -20,6 +20,12 @@ BIN = Path(sys.executable).parent
 HEARTBEAT = """#!/bin/sh
 while :; do echo "ALIVE $(cat /proc/sys/kernel/random/boot_id)"; sleep 1; done &
 """
+LIST_SERVICES = """
+for unit in blixardd blixard-guard blixard-relay; do
+    pid=$(systemctl show --property=MainPID --value $unit)
+    [ $pid = 0 ] || echo $unit $(systemctl is-enabled $unit) $(cut -d '' -f 1 /proc/$pid/cmdline)
+done
+"""
 
 
 class Hosts:
@@ -98,13 +104,9 @@ class Hosts:
 
     def services(self, host: str) -> dict[str, str]:
         """Return the installation directory from which each running service was started."""
-        found = {}
-        for unit in ("blixardd", "blixard-guard", "blixard-relay"):
-            pid = self.run(host, f"systemctl show --property=MainPID --value {unit}")
-            if pid != "0":
-                assert self.run(host, f"systemctl is-enabled {unit}") == "enabled"
-                found[unit] = self.run(host, f"cat /proc/{pid}/cmdline").partition("/bin/")[0]
-        return found
+        rows = [line.split() for line in self.run(host, LIST_SERVICES).splitlines()]
+        assert all(state == "enabled" for _, state, _ in rows), rows
+        return {unit: program.partition("/bin/")[0] for unit, _, program in rows}
 
     def member_states(self) -> list[str]:
         """Return the state of each member of node1's cluster."""

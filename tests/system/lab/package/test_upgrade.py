@@ -17,11 +17,12 @@ from tests.system.lab.package.hosts import BIN, Hosts, lab_hosts
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 NODES = ("node1", "node2", "node3")
-RELAY = "node4"
 
 
-def build_old_release(directory: Path) -> Path:
-    """Build the wheel and the collection of 0.13.0, and return the wheel."""
+@pytest.fixture(scope="module")
+def old(release: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
+    """The variables that install 0.13.0. The collection of 0.13.0 is next to the wheel."""
+    directory = tmp_path_factory.mktemp("old")
     script = f"""
         git -C "$0" archive --prefix=source/ {V0_13.commit} | tar -x
         BLIXARD_WEB_LIBRARIES=skip "$1/python" -m pip wheel --quiet --no-deps ./source
@@ -29,13 +30,13 @@ def build_old_release(directory: Path) -> Path:
     """
     subprocess.run(["sh", "-ec", script, ROOT, BIN], cwd=directory, check=True)
     (wheel,) = directory.glob("*.whl")
-    return wheel
+    (wheelhouse,) = release.glob("*-wheelhouse.tar")
+    return {"blixard_wheel": wheel, "blixard_wheelhouse": wheelhouse}
 
 
 def assert_all_run_from(hosts: Hosts, prefix: str) -> None:
     for node in NODES:
         assert hosts.services(node) == {"blixardd": prefix, "blixard-guard": prefix}
-    assert hosts.services(RELAY) == {"blixard-relay": prefix}
 
 
 def upgrade_interval(hosts: Hosts, node: str) -> tuple[float, float]:
@@ -46,12 +47,12 @@ def upgrade_interval(hosts: Hosts, node: str) -> tuple[float, float]:
     return unpacked, started
 
 
-def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_path: Path) -> None:
-    (wheelhouse,) = release.glob("*-wheelhouse.tar")
-    old = {"blixard_wheel": build_old_release(tmp_path), "blixard_wheelhouse": wheelhouse}
-    with lab_hosts("deb-upgrade", "--bare", "--with-libvirt", "--hosts", "4") as hosts:
-        hosts.write_inventory(dict.fromkeys(NODES), relays=[RELAY])
-        hosts.install_collection(tmp_path)
+def test_rolling_upgrade_under_running_guests(
+    release: Path, package: Path, old: dict[str, Path]
+) -> None:
+    with lab_hosts("deb-upgrade", "--bare", "--with-libvirt") as hosts:
+        hosts.write_inventory(dict.fromkeys(NODES), relays=[])
+        hosts.install_collection(old["blixard_wheel"].parent)
         hosts.play("bootstrap", **old)
         hosts.start_guest("node1", "--copies 1 --ha restart")
         hosts.start_guest("node2")
@@ -62,7 +63,6 @@ def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_
 
         wait_until(is_armed, "the guard protects the highly available guest")
         hosts.install_collection(release)
-        assert hosts.play("rolling_upgrade", "--check", blixard_deb=package) > 0
         assert_all_run_from(hosts, "/opt/blixard/0.13.0")
 
         hosts.play("rolling_upgrade", blixard_deb=package)
@@ -73,13 +73,27 @@ def test_rolling_upgrade_under_running_guests(release: Path, package: Path, tmp_
         assert [hosts.guests(node) for node in NODES[:2]] == guests
         wait_until(is_armed, "the new guard protects the highly available guest")
 
-        # The new feature level rules out 0.13.0 for a node, but a relay has no state.
-        refused = hosts.try_play("bootstrap", "--limit", RELAY, **old)
+
+def test_relay_changes_to_the_package_and_back(
+    release: Path, package: Path, old: dict[str, Path]
+) -> None:
+    host = "node1"
+    with lab_hosts("deb-relay", "--bare", "--with-libvirt", "--hosts", "1") as hosts:
+        hosts.write_inventory({}, relays=[host])
+        hosts.install_collection(release)
+        hosts.play("bootstrap", **old)
+        assert hosts.play("rolling_upgrade", "--check", blixard_deb=package) > 0
+        assert hosts.services(host) == {"blixard-relay": "/opt/blixard/0.13.0"}
+
+        hosts.play("rolling_upgrade", blixard_deb=package)
+        assert hosts.services(host) == {"blixard-relay": "/usr/lib/blixard"}
+
+        refused = hosts.try_play("bootstrap", **old)
         assert refused.returncode != 0
         assert "apt-get remove blixard" in refused.stdout
-        hosts.apt(RELAY, "remove blixard")
-        hosts.play("bootstrap", "--limit", RELAY, **old)
-        assert hosts.services(RELAY) == {"blixard-relay": "/opt/blixard/0.13.0"}
+        hosts.apt(host, "remove blixard")
+        hosts.play("bootstrap", **old)
+        assert hosts.services(host) == {"blixard-relay": "/opt/blixard/0.13.0"}
 
 
 def test_apt_takes_over_a_manual_installation_without_the_guard(package: Path) -> None:
