@@ -352,6 +352,7 @@ ROOT = Group(
         ),
         "Troubleshooting": (
             Command("doctor", "doctor.command", "Check whether this host can run a node."),
+            Command("support", "cluster.support", "Save diagnostics of all nodes to an archive."),
             _TRANSPORT,
             Command("version", "cluster.status", "Show the version of this program."),
         ),

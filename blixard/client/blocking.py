@@ -246,6 +246,7 @@ class Client:
     vm_events = _blocking(AsyncClient.vm_events)
     verify_audit = _blocking(AsyncClient.verify_audit)
 
+    node_diagnostics = _blocking(AsyncClient.node_diagnostics)
     problems = _blocking(AsyncClient.problems)
     status = _blocking(AsyncClient.status)
     watch = _blocking_stream(AsyncClient.watch)

@@ -209,18 +209,24 @@ def dotted_key(path: Iterable[str]) -> str:
 
 def format_value(value: object) -> str:
     """Format a value as TOML on one line, truncated to a readable length."""
+    text = to_toml(value)
+    return text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "…"
+
+
+def to_toml(value: object) -> str:
+    """Format a value as TOML on one line."""
     if isinstance(value, dict):
         text = (
             "{"
-            + ", ".join(f"{dotted_key([k])} = {format_value(v)}" for k, v in value.items())
+            + ", ".join(f"{dotted_key([k])} = {to_toml(v)}" for k, v in value.items())
             + "}"
         )
     elif isinstance(value, list):
-        text = "[" + ", ".join(map(format_value, value)) + "]"
+        text = "[" + ", ".join(map(to_toml, value)) + "]"
     elif isinstance(value, date | time):
         text = value.isoformat()
     elif isinstance(value, str | bool):
         text = json.dumps(value, ensure_ascii=False)
     else:
         text = str(value)
-    return text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "…"
+    return text

@@ -22,6 +22,7 @@ from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
 from blixard.daemon.host import facts as host
+from blixard.daemon.host.diagnostics import DiagnosticsCollector
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
@@ -173,6 +174,7 @@ class NodeRuntime:
                 peers=peers,
                 cluster_switch=cluster_switch,
                 check_reachable=_check_reachable,
+                collect_diagnostics=DiagnosticsCollector(settings).collect,
                 hardware_id=settings.node.hardware_id,
                 uses_etcd=settings.consensus.engine == "etcd",
                 ui_urls=ui_urls,

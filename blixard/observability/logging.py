@@ -9,6 +9,7 @@ import logging
 import os
 import re
 import sys
+from collections import deque
 from typing import Literal, TextIO
 
 # structlog imports rich, if available, to colour tracebacks. Blixard prints plain tracebacks, so
@@ -34,9 +35,27 @@ _RESERVED_KEYS = ("_record", "_from_structlog")
 # Pairs of a minimum log level and its syslog priority, most severe first; see sd-daemon(3).
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
 _DEBUG_PRIORITY = 7
+_RECENT_EVENTS = 2000
+_RECENT_EVENT_CHARACTERS = 8192
+
+_recent_events: deque[str] = deque(maxlen=_RECENT_EVENTS)
 
 
-class _JournalHandler(logging.StreamHandler[TextIO]):
+def recent_log() -> str:
+    """Return the newest events of this process, wherever its log is sent."""
+    return "".join(f"{event}\n" for event in _recent_events.copy())
+
+
+class _RecordingHandler(logging.StreamHandler[TextIO]):
+    """Keeps the newest events for `recent_log`."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        text = super().format(record)
+        _recent_events.append(text[:_RECENT_EVENT_CHARACTERS])
+        return text
+
+
+class _JournalHandler(_RecordingHandler):
     """Prefixes each line with its syslog priority, which journald strips and stores."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -88,7 +107,7 @@ def configure(
         wrapper_class=structlog.stdlib.BoundLogger,
         cache_logger_on_first_use=False,
     )
-    handler = _JournalHandler(stream) if _is_journal(stream) else logging.StreamHandler(stream)
+    handler = _JournalHandler(stream) if _is_journal(stream) else _RecordingHandler(stream)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=[*shared, structlog.stdlib.ExtraAdder()],

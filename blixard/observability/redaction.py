@@ -12,6 +12,10 @@ _BEARER = re.compile(r"(?i)\b(bearer|basic)(\s+)[A-Za-z0-9._~+/=-]{8,}")
 _PRIVATE_KEY = re.compile(
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL
 )
+_AGE_KEY = re.compile(r"AGE-SECRET-KEY-[A-Z0-9-]+")
+_URL_PASSWORD = re.compile(r'(://[^\s/:"]*:)[^\s/"]+(?=@)')
+# The query of a presigned URL is a credential.
+_URL_QUERY = re.compile(r"""(https?://[^\s?"]{1,2048}\?)[^\s"'\\]+""")
 _SECRET_KEY_PARTS = ("token", "secret", "password", "passwd", "passphrase", "user_data", "userdata")
 _SECRET_KEYS = ("authorization", "cookie", "set_cookie", "private_key", "key_pem")
 # Keys that contain one of the words above but hold no secret.
@@ -38,9 +42,12 @@ def redact_item(key: str, value: object) -> object:
 
 
 def redact_text(text: str) -> str:
-    """Return the text with tokens, HTTP credentials and private keys hidden."""
+    """Return the text with tokens, credentials in headers and URLs, and private keys hidden."""
     text = _TOKEN.sub(rf"\1{REDACTED}", text)
     text = _BEARER.sub(rf"\1\2{REDACTED}", text)
+    text = _URL_PASSWORD.sub(rf"\1{REDACTED}", text)
+    text = _URL_QUERY.sub(rf"\1{REDACTED}", text)
+    text = _AGE_KEY.sub(REDACTED, text)
     return _PRIVATE_KEY.sub(REDACTED, text)
 
 

@@ -383,6 +383,8 @@ METHODS: tuple[Method, ...] = (
     _row(_PROBLEM, r.ListProblemsRequest, r.ListProblemsReply, needs_quorum=False),
     _row(_PROBLEM, r.GetNodeObservationsRequest, r.NodeObservations, "cluster.migrate",
          needs_quorum=False),
+    _row(_PROBLEM, r.GetNodeDiagnosticsRequest, r.NodeDiagnostics, "state.read", _LOCAL,
+         waits=True, where=Routing.MEMBER, needs_quorum=False),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

@@ -26,7 +26,7 @@ class Permission(StrEnum):
     CONSOLE_WRITE = "console.write"  # type on guests' consoles
     AUDIT_READ = "audit.read"  # read and verify the audit log
     MEMBER_WRITE = "member.write"  # let hosts join, promote voters, remove nodes
-    STATE_READ = "state.read"  # copy the complete replicated state
+    STATE_READ = "state.read"  # copy the complete replicated state; read nodes' settings and logs
     VM_EXEC = "vm.exec"  # run programs, and read and write files, in guests, as their root
     CLUSTER_JOIN = "cluster.join"  # join the cluster
     CLUSTER_RENEW = "cluster.renew"  # renew a node's certificate or lease

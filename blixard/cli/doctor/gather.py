@@ -259,4 +259,7 @@ def _read_text(path: str) -> str:
 def _is_clock_synchronized() -> bool:
     """Return the kernel's clock synchronization status. Reading it needs no privilege."""
     libc = ctypes.CDLL(None, use_errno=True)
-    return int(libc.adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))) not in {_TIME_ERROR, -1}
+    status = int(libc.adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)))
+    if status == -1:  # the daemon's unit blocks the call, and runs doctor for a support archive
+        return _run("timedatectl", "show", "--property=NTPSynchronized", "--value") == "yes"
+    return status != _TIME_ERROR

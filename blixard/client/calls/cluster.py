@@ -31,6 +31,13 @@ class ClusterCalls(Calls):
         """List the cluster's problems with their remedies. Works without quorum."""
         return await self._unary(r.ListProblemsRequest(), r.ListProblemsReply)
 
+    async def node_diagnostics(self, name: str = "") -> r.NodeDiagnostics:
+        """Return a node's versions, settings, host checks and recent logs. Works without quorum.
+
+        An empty `name` selects the connected node. The node can take a minute to answer.
+        """
+        return await self._unary(r.GetNodeDiagnosticsRequest(name=name), r.NodeDiagnostics)
+
     async def nodes(self) -> r.ListNodesReply:
         """List the cluster's nodes."""
         return await self._unary(r.ListNodesRequest(), r.ListNodesReply)

@@ -51,3 +51,23 @@ class NodeObservations(Value, frozen=True):
     memory_total_bytes: int = 0
     damaged_backups: dict[str, int] = {}
     backup_key_errors: dict[str, str] = {}
+
+
+class GetNodeDiagnosticsRequest(Value, frozen=True):
+    """An empty `name` selects the node that receives the call."""
+
+    name: str = ""
+
+
+class NodeDiagnostics(Value, frozen=True):
+    """A node's part of a support archive. The files are meant for people, and can change.
+
+    :param files: texts without secrets, by file name.
+    :param errors: why a file could not be collected, by file name.
+    :param members: the names of the cluster's members, as far as the node knows them.
+    """
+
+    node: str = ""
+    files: dict[str, str] = {}
+    errors: dict[str, str] = {}
+    members: tuple[str, ...] = ()

@@ -51,6 +51,7 @@ _SERVICE_RESOURCE_KINDS = {
     "SessionService": "session",
     "ClusterService": "member",
     "MemberService": "member",
+    "ProblemService": "node",
     "PolicyService": "policy",
     "QuotaService": "quota",
     "PoolService": "pool",
@@ -179,6 +180,15 @@ def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord)
     """
     event = _denial_event(node_ctx, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
     node_ctx.audit.record_denial(replace(event, fields=("started alone",), code="ok"))
+
+
+def record_diagnostics(node_ctx: NodeContext, call: Call) -> None:
+    """Record that a caller read this node's settings and logs.
+
+    The record is stored with the denials, because that chain can be written without quorum.
+    """
+    event = _denial_event(node_ctx, call, f"node/{node_ctx.node}", "", Code.UNAVAILABLE)
+    node_ctx.audit.record_denial(replace(event, code="ok"))
 
 
 def record_cross_tenant_access(

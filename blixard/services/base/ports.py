@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -12,6 +12,7 @@ from blixard.hypervisor.contract.backend import Backend
 from blixard.images.ports import ImageMover
 from blixard.images.remote.fetch import Downloader
 from blixard.model.requests import TransportStatusReply
+from blixard.observability.diagnostics import Diagnostics
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
@@ -92,6 +93,7 @@ class ClusterPorts:
     peers: PeerConnections
     cluster_switch: ClusterSwitch
     check_reachable: ReachabilityCheck
+    collect_diagnostics: Callable[[], Awaitable[Diagnostics]]
     hardware_id: str = ""
     uses_etcd: bool = False
     ui_urls: Callable[[], UiUrls] = UiUrls

@@ -173,7 +173,7 @@ WITHOUT_ALTERNATIVE = {
     *(f"SecurityGroupService/{verb}SecurityGroup" for verb in ("Set", "Delete")),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
-    *("NodeService/StartVmAlone", "MemberService/RenewLease"),
+    *("NodeService/StartVmAlone", "MemberService/RenewLease", "ProblemService/GetNodeDiagnostics"),
     *("VmService/RecoverVm", "OperationService/CheckVmDisks", "NodeService/DeleteOldDisk"),
     *("TokenService/CreateToken", "TokenService/RevokeToken", "SessionService/CreateSignInLink"),
     *("MemberService/SetMemberRole", "MemberService/RemoveMember", "MemberService/LocateMember"),

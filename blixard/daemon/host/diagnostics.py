@@ -1,0 +1,44 @@
+"""Collects this node's part of a support archive."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import reduce
+
+import msgspec
+
+from blixard.config.keys import KEYS, to_toml
+from blixard.config.settings import Settings
+from blixard.observability.diagnostics import Diagnostics, collect_host
+from blixard.observability.logging import recent_log
+from blixard.observability.redaction import redact
+
+
+class DiagnosticsCollector:
+    """Runs one collection at a time, because each collection starts several processes."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._lock = asyncio.Lock()
+
+    async def collect(self) -> Diagnostics:
+        """Return the host's files, with the daemon's settings and log."""
+        settings = _changed_settings(self._settings)
+        endpoint = f"unix://{self._settings.transport.http.unix_socket}"
+        async with self._lock:
+            collected = await collect_host(endpoint, _as_toml(settings))
+        redacted = {name: redact(value) for name, value in settings.items()}
+        collected.add("settings.toml", _as_toml(redacted))
+        await asyncio.to_thread(collected.add, "daemon.log", recent_log())
+        return collected
+
+
+def _changed_settings(settings: Settings) -> dict[str, object]:
+    """Return the values that differ from their defaults, by dotted key."""
+    tables = msgspec.json.decode(msgspec.json.encode(settings))
+    values = {name: reduce(dict.__getitem__, key.path, tables) for name, key in KEYS.items()}
+    return {name: value for name, value in values.items() if value != KEYS[name].default}
+
+
+def _as_toml(settings: dict[str, object]) -> str:
+    return "".join(f"{name} = {to_toml(value)}\n" for name, value in settings.items())
