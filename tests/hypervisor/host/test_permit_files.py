@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
 
@@ -17,6 +18,12 @@ HOOK = Path(__file__).parents[3] / "packaging/libvirt/hooks/qemu.d/blixard"
 BOOT = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 VM = "11111111-1111-4111-8111-111111111111"
 OTHER = "22222222-2222-4222-8222-222222222222"
+UNPRIVILEGED = (
+    ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"]
+    if os.geteuid() == 0
+    else []
+)
+"""Makes file permissions apply to root, as a security module's rules do."""
 
 
 class Host:
@@ -24,7 +31,7 @@ class Host:
 
     def __init__(self, root: Path) -> None:
         self.run = root / "run"
-        self.data = root / "R&D"
+        self.data = root / "R&D für €"
         self.data.mkdir()
         self.declared = f'xmlns:blixard="{NAMESPACE}" '
         self.files = self.restart(BOOT)
@@ -38,6 +45,7 @@ class Host:
     def hook(self, operation: str, uuid: str = VM, *, metadata: str | None = None) -> str:
         """Run the hook and return its error output, which is '' if it allows the operation."""
         directory = f"{self.data}/vms/{uuid}".replace("&", "&amp;")
+        directory = directory.replace("ü", "&#xFC;").replace("€", "&#x20AC;")
         if metadata is None:
             metadata = f'<blixard:domain {self.declared}revision="1" directory="{directory}"/>'
         xml = (
@@ -46,7 +54,7 @@ class Host:
             "</domain>\n"
         )
         result = subprocess.run(
-            [HOOK, "web1", operation, "begin", "-"],
+            [*UNPRIVILEGED, HOOK, "web1", operation, "begin", "-"],
             input=xml,
             capture_output=True,
             text=True,
@@ -178,3 +186,16 @@ def test_guarded_vm_starts_only_during_the_lease(
         assert ("no valid lease" not in host.hook(operation)) is is_allowed
     assert host.hook("prepare", OTHER) == ""
     assert host.hook("reconnect") == ""
+
+
+@pytest.mark.parametrize("denied", ["R&D für €", "run", "run/guard", "run/guard/instructions"])
+def test_hook_refuses_only_blixard_guests_if_access_is_denied(host: Host, denied: str) -> None:
+    host.files.grant(VM, 1)
+    GuardFiles(host.run, BOOT).write_instructions(Instructions(deadline=0, lost=frozenset({VM})))
+    (path := host.run.parent / denied).chmod(0)
+    try:
+        assert all("hook cannot read" in host.hook(operation) for operation in STARTS)
+        assert host.hook("reconnect") == ""
+        assert host.hook("prepare", metadata="") == ""
+    finally:
+        path.chmod(0o700)
