@@ -14,7 +14,7 @@ python_fits() {
 found_pythons() {
     local version path
     echo "$SYSTEM_PYTHON"
-    for version in 3.13 3.12 3.11; do
+    for version in 3.14 3.13 3.12 3.11; do
         echo "/usr/bin/python$version"
         # Search by directory, not through PATH: a pyenv shim can exist and still refuse to run.
         for path in "$HOME/.pyenv/versions/$version".*/bin/python /usr/local/bin/"python$version"; do
