@@ -216,11 +216,7 @@ def format_value(value: object) -> str:
 def to_toml(value: object) -> str:
     """Format a value as TOML on one line."""
     if isinstance(value, dict):
-        text = (
-            "{"
-            + ", ".join(f"{dotted_key([k])} = {to_toml(v)}" for k, v in value.items())
-            + "}"
-        )
+        text = "{" + ", ".join(f"{dotted_key([k])} = {to_toml(v)}" for k, v in value.items()) + "}"
     elif isinstance(value, list):
         text = "[" + ", ".join(map(to_toml, value)) + "]"
     elif isinstance(value, date | time):

@@ -6,6 +6,9 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
+NIC_MODELS_LEVEL = 19
+"""The feature level from which nodes report `HostOffer.missing_nic_models`."""
+
 
 class HostCpu(Value, frozen=True):
     """The CPU that a node can provide to guests, in libvirt's terms.
@@ -34,8 +37,10 @@ class HostOffer(Value, frozen=True):
 
     `cpu_models` are the named models for which the host has every feature, sorted. The field is
     UNSET before CPU_MODELS_LEVEL.
+    `missing_nic_models` are the values of `NicModel` that the host's QEMU was built without.
     """
 
     machines: tuple[str, ...]
     cpu: HostCpu
     cpu_models: tuple[str, ...] | UnsetType = UNSET
+    missing_nic_models: tuple[str, ...] | UnsetType = UNSET

@@ -133,13 +133,17 @@ def test_package_index_password_is_not_logged(tmp_path: Path) -> None:
 
 
 @pytest.mark.programs
-def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path) -> None:
+@pytest.mark.parametrize("unit", ["libvirtd.service", "virtqemud.service"])
+def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path, unit: str) -> None:
     """A version without a hook removes the hook, which would prevent guests from starting."""
     wheel, hook = tmp_path / "1" / "share" / "blixard", tmp_path / "qemu.d" / "blixard"
     shutil.copytree(ROOT / "packaging" / "libvirt", wheel / "libvirt")
     systemctl, seen = tmp_path / "bin" / "systemctl", tmp_path / "seen"
     systemctl.parent.mkdir()
-    systemctl.write_text(f'#!/bin/sh\ntest -x {hook} && echo "$@" >>{seen}\n')
+    systemctl.write_text(
+        f'#!/bin/sh\ncase "$*" in\nshow*{unit}) echo active ;;\nshow*) echo inactive ;;\n'
+        f'*) test -x {hook} && echo "$@" >>{seen} ;;\nesac\n'
+    )
     systemctl.chmod(0o755)
     play = tmp_path / "play.yml"
     tasks = [{"ansible.builtin.include_tasks": str(ROLES / "node" / "tasks" / "hook.yml")}]
@@ -169,7 +173,7 @@ def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path) -> None:
 
     run(*versions[:2])
     assert os.access(hook, os.X_OK)
-    assert seen.read_text() == "try-reload-or-restart libvirtd.service\n"
+    assert seen.read_text() == f"try-reload-or-restart {unit}\n"
     run(versions[2])
     assert not hook.exists()
 

@@ -152,7 +152,7 @@ def check_qemu(facts: Facts) -> Iterator[Finding]:
         yield _ok("qemu", facts.software.qemu)
     else:
         yield _fail(
-            "qemu", "qemu-system-x86_64 is not installed", "apt-get install qemu-system-x86"
+            "qemu", "QEMU for x86-64 guests is not installed", "apt-get install qemu-system-x86"
         )
 
 
@@ -169,7 +169,8 @@ def check_libvirt(facts: Facts) -> Iterator[Finding]:
         yield _fail(
             "libvirt",
             f"{facts.requirements.libvirt_uri}: {facts.software.libvirt_problem}",
-            "apt-get install libvirt-daemon-system; systemctl enable --now libvirtd",
+            "apt-get install libvirt-daemon-system; "
+            f"systemctl enable --now {facts.system.libvirt_daemon}",
         )
     else:
         yield _warn(
@@ -439,7 +440,7 @@ def check_hook(facts: Facts) -> Iterator[Finding]:
             "the libvirt hook is not installed: virsh can start a VM that runs on another "
             "node (split brain)",
             "install -D packaging/libvirt/hooks/qemu.d/blixard /etc/libvirt/hooks/qemu.d/blixard; "
-            "systemctl try-reload-or-restart libvirtd",
+            f"systemctl try-reload-or-restart {facts.system.libvirt_daemon}",
         )
 
 

@@ -140,8 +140,10 @@ async def _probe_kvm(requirements: Requirements, *, probe: bool) -> bool | None:
     try:
         from blixard.hypervisor.contract.backend import Accelerator  # noqa: PLC0415
         from blixard.hypervisor.libvirt.host.accelerator import probe as try_guests  # noqa: PLC0415
+        from blixard.hypervisor.libvirt.host.qemu import find_emulator  # noqa: PLC0415
 
-        return await try_guests() is Accelerator.KVM
+        emulator = await find_emulator(requirements.libvirt_uri)
+        return await try_guests(program=emulator) is Accelerator.KVM
     except (ImportError, BlixardError):
         return None  # other checks report missing software
 

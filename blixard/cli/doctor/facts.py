@@ -146,6 +146,7 @@ class System:
     clock_synchronized: bool
     node_unit: str
     guests_unit: str
+    libvirt_daemon: str = "libvirtd"  # or virtqemud
     hook: bool
     apparmor: bool
     selinux_enforcing: bool

@@ -32,6 +32,7 @@ from blixard.cli.doctor.facts import (
 from blixard.config.loader import ConfigError, load
 from blixard.config.settings import Settings
 from blixard.hypervisor.host.firmware import has_uefi, secure_boot_template
+from blixard.hypervisor.libvirt.host.qemu import query_qemu
 from blixard.hypervisor.secure_boot.enrolment import template_problem
 from blixard.model.errors import BlixardError
 from blixard.security.sandbox import IMAGE_USER, SANDBOX_TOOLS
@@ -83,7 +84,7 @@ def software(libvirt_uri: str) -> Software:
     return Software(
         python=(major, minor, patch),
         blixard=blixard.__version__,
-        qemu=_first_line("qemu-system-x86_64", "--version"),
+        qemu=_first_line(query_qemu(libvirt_uri).emulator, "--version"),
         qemu_img=_first_line("qemu-img", "--version"),
         has_sandbox_tools=all(shutil.which(program) for program in SANDBOX_TOOLS),
         image_user=_user_exists(IMAGE_USER),
@@ -236,7 +237,9 @@ def certificate(data_dir: str) -> Certificate:
 def system() -> System:
     """Return the facts of the clock, systemd units and security modules."""
     units = Path("/run/systemd/system").is_dir()
+    is_modular = units and _run("systemctl", "is-enabled", "virtqemud.socket") == "enabled"
     return System(
+        libvirt_daemon="virtqemud" if is_modular else "libvirtd",
         clock_synchronized=_is_clock_synchronized(),
         node_unit=_unit_state("blixardd") if units else "",
         guests_unit=_unit_state("libvirt-guests") if units else "",

@@ -56,7 +56,7 @@ def check_settings(logs: GuestLogs) -> Iterator[Finding]:
             Level.WARN,
             "QEMU writes the serial logs without rotation: a guest's serial output can "
             "fill the disk",
-            f'remove stdio_handler = "{logs.handler}" from {QEMU_CONF}, restart libvirtd, and stop '
+            f'remove stdio_handler = "{logs.handler}" from {QEMU_CONF}, restart libvirt, and stop '
             f"and start the guests; or install packaging/logrotate.d/blixard as {LOGROTATE}",
         )
 

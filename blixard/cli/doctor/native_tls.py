@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-import grp
+import os
+import pwd
 import stat
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from blixard.cli.doctor.facts import Facts, Finding, Level, NativeTlsFacts
 from blixard.hypervisor.host.migration_tls import CertificateDirectory
+from blixard.hypervisor.libvirt.host.qemu import query_qemu
 
 if TYPE_CHECKING:
     from blixard.config.settings import Settings
@@ -23,13 +25,13 @@ def gather(settings: Settings, directory: CertificateDirectory | None = None) ->
     if settings.migration.data_path == "tunnel":
         return NativeTlsFacts(enabled=False)
     try:
-        problem = directory.setup_problem() or _permission_problem(directory)
+        problem = directory.setup_problem() or _permission_problem(directory, settings)
     except OSError as error:
         return NativeTlsFacts(problem=str(error), checked=False)
     return NativeTlsFacts(problem=problem, ports=settings.migration.native_ports)
 
 
-def _permission_problem(directory: CertificateDirectory) -> str:
+def _permission_problem(directory: CertificateDirectory, settings: Settings) -> str:
     """Return what is wrong with the directory's permissions, or ''.
 
     The directory holds QEMU's private key, which QEMU reads through the group permissions. Only
@@ -38,16 +40,19 @@ def _permission_problem(directory: CertificateDirectory) -> str:
     status = directory.path.stat()
     if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         return f"users other than root can write to {directory.path}"
-    if status.st_mode & _GROUP_ACCESS != _GROUP_ACCESS or status.st_gid != _qemu_gid(status.st_gid):
+    account = query_qemu(settings.vm.libvirt_uri).account
+    has_group = account is None or _can_use_group(*account, status.st_gid)
+    if status.st_mode & _GROUP_ACCESS != _GROUP_ACCESS or not has_group:
         return f"QEMU's group cannot read {directory.path}"
     return ""
 
 
-def _qemu_gid(default: int) -> int:
+def _can_use_group(uid: int, primary_gid: int, gid: int) -> bool:
+    """Return whether QEMU has a group's access. libvirt adds the user's supplementary groups."""
     try:
-        return grp.getgrnam("libvirt-qemu").gr_gid
+        return uid == 0 or gid in os.getgrouplist(pwd.getpwuid(uid).pw_name, primary_gid)
     except KeyError:
-        return default  # other distributions have another name for QEMU's group
+        return gid == primary_gid
 
 
 def check_native_tls(facts: Facts) -> Iterator[Finding]:

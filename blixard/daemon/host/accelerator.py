@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import structlog
@@ -29,14 +28,17 @@ async def find_accelerator(settings: Settings) -> Accelerator:
         return Accelerator(settings.vm.accelerator)
     if not await in_thread(_can_open_kvm):
         return Accelerator.TCG
+    from blixard.hypervisor.libvirt.host.qemu import find_emulator  # noqa: PLC0415 - only with KVM
+
+    emulator = await find_emulator(settings.vm.libvirt_uri)
     cache_path = Path(settings.node.data_dir) / "accelerator"
-    cache_key = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
+    cache_key = f"{host.boot_id()} {emulator}"
     cached = await in_thread(lambda: _read_cached(cache_path, cache_key))
     if cached is not None:
         return cached
     from blixard.hypervisor.libvirt.host.accelerator import probe  # noqa: PLC0415 - rarely needed
 
-    accelerator = await probe()
+    accelerator = await probe(program=emulator)
     if accelerator is Accelerator.TCG:
         _log.warning(
             "KVM is present but failed to run a probe guest; guests are emulated and slow. Set "

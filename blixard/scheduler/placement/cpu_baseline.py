@@ -36,19 +36,19 @@ the target has the same virtualization features.
 EXCLUDED_FEATURES = _REMOVED_BY_UPDATES | _NESTED_VIRTUALIZATION
 """Features that a new CPU baseline omits, even if all hosts have them."""
 
-_MACHINE = re.compile(r"pc-q35-([0-9]+)\.([0-9]+)")
+_MACHINE = re.compile(r"pc-q35-[a-z]*([0-9]+(?:\.[0-9]+)+)")
 
 
-def machine_version(machine: str) -> tuple[int, int]:
-    """Return the version of an upstream q35 machine type; (0, 0) for any other machine type."""
+def machine_version(machine: str) -> tuple[int, ...]:
+    """Return the version in a name such as pc-q35-7.2 or pc-q35-rhel9.6.0, or else (0, 0)."""
     match = _MACHINE.fullmatch(machine)
-    return (0, 0) if match is None else (int(match[1]), int(match[2]))
+    return (0, 0) if match is None else tuple(map(int, match[1].split(".")))
 
 
 def common_machine(hosts: Iterable[Iterable[str]]) -> str:
     """Return the newest machine type that all hosts have, or '' if there is none."""
     first, *others = (frozenset(machines) for machines in hosts)
-    newest = max(first.intersection(*others), key=machine_version, default="")
+    newest = max(sorted(first.intersection(*others)), key=machine_version, default="")
     return newest if machine_version(newest) > (0, 0) else ""
 
 

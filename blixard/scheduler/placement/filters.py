@@ -15,6 +15,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
 from blixard.model.replicated.commands import PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.placement.platform import check_nic_model
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -169,6 +170,7 @@ def check_new_vm(
         violated placement rule causes only a warning.
     :raises BlixardError: if the node cannot take the VM.
     """
+    check_nic_model(vm.spec, state.nodes[node])
     warnings = []
     for reason, request_field, is_hard, _ in placement_objections(state, vm, node):
         if request_field == CAPACITY_FIELD:

@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.hardware import HOST_CPU_MODEL
+from blixard.model.hardware import HOST_CPU_MODEL, NicModel
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
 from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLATFORM_LEVEL
@@ -195,18 +195,38 @@ def cpu_model_warnings(state: ClusterState, record: VmRecord, spec: VmSpec) -> t
     )
 
 
-def without_unavailable_cpu_model(
-    state: ClusterState, spec: VmSpec
-) -> tuple[VmSpec, tuple[str, ...]]:
-    """Reset a saved spec's CPU model if no reachable node supports it. Also return the warnings.
+def without_unavailable_models(state: ClusterState, spec: VmSpec) -> tuple[VmSpec, tuple[str, ...]]:
+    """Reset a saved spec's CPU or NIC model if no reachable node has it. Also return warnings.
 
     A backup must remain restorable after the hardware has been lost or replaced.
     """
-    nodes = (node for node in state.nodes.values() if not unreachable_reason(state, node.name))
-    if not spec.cpu_model or any(supports_cpu_model(node, spec.cpu_model) for node in nodes):
-        return spec, ()
-    warning = f"the VM gets the CPU baseline: no reachable node supports CPU model {spec.cpu_model}"
-    return replace(spec, cpu_model=""), (warning,)
+    nodes = [node for node in state.nodes.values() if not unreachable_reason(state, node.name)]
+    warnings = []
+    if spec.cpu_model and not any(supports_cpu_model(node, spec.cpu_model) for node in nodes):
+        warnings.append(
+            f"the VM gets the CPU baseline: no reachable node supports CPU model {spec.cpu_model}"
+        )
+        spec = replace(spec, cpu_model="")
+    if nodes and all(_nic_model_blocker(spec, node) for node in nodes):
+        warnings.append(
+            f"the VM gets the network card e1000e: no reachable node supports {spec.nic_model}"
+        )
+        spec = replace(spec, nic_model=NicModel.E1000E)
+    return spec, tuple(warnings)
+
+
+def _nic_model_blocker(spec: VmSpec, node: NodeRecord) -> str:
+    if node.offer and spec.nic_model in (node.offer.missing_nic_models or ()):
+        return f"QEMU on {node.name} does not support the network card {spec.nic_model}"
+    return ""
+
+
+def check_nic_model(spec: VmSpec, node: NodeRecord) -> None:
+    """Raise BlixardError (FAILED_PRECONDITION) if the node's QEMU lacks the VM's network card."""
+    if why := _nic_model_blocker(spec, node):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{why}: choose another model", field="spec.nic_model"
+        )
 
 
 def start_blocker(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
@@ -220,6 +240,8 @@ def start_blocker(record: VmRecord, target: NodeRecord, platforms: Mapping[int, 
             f"cpu: node {target.name} does not support CPU model {record.spec.cpu_model}: choose "
             f"another node, or run blixard vm update {record.name} --cpu-model ''"
         )
+    if why := _nic_model_blocker(record.spec, target):
+        return f"machine: {why}: choose another node, or change the VM's nic_model"
     platform = platforms.get(record.platform or 0)
     if platform is None or platform.machine in target.machines:
         return ""

@@ -270,6 +270,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     before = DeclaredVm(record.spec, power_before, record.user_data_fingerprint)
     on = record.report.boot_revision != 0
     hardware.check_change(record, spec, keeps_running=on and power_change not in {_STOP, _RESTART})
+    if spec.nic_model is not record.spec.nic_model and record.node in state.nodes:
+        platform.check_nic_model(spec, state.nodes[record.node])
     new_platform = platform.requested_platform(state, record, desired.platform)
     home = _new_home_node(state, record, desired)
     same_platform_and_home = new_platform is home is msgspec.UNSET

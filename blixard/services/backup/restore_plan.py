@@ -18,7 +18,7 @@ from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.pools import choose_pools
-from blixard.scheduler.placement.platform import without_unavailable_cpu_model
+from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import DesiredVm, given_fields
@@ -115,7 +115,7 @@ class RestorePlan:
             planning_state, images=planning_state.images.insert(image.key, image)
         )
         spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
-        spec, cpu_warnings = without_unavailable_cpu_model(state, spec)
+        spec, cpu_warnings = without_unavailable_models(state, spec)
         create_command = plan_vm(planning_state, self._desired_vm(spec, image)).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec

@@ -22,7 +22,7 @@ from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, VmSpec
 from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
-from blixard.scheduler.placement.platform import without_unavailable_cpu_model
+from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.vm import identity, nics
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -81,7 +81,7 @@ async def _import_archive(
     spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
     starts = request.power is Power.RUNNING
     spec, group_warnings = omit_missing_groups(state, spec, tenant, starts=starts)
-    spec, cpu_warnings = without_unavailable_cpu_model(state, spec)
+    spec, cpu_warnings = without_unavailable_models(state, spec)
     warnings += group_warnings + cpu_warnings
     registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:

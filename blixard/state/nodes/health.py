@@ -43,7 +43,11 @@ def host_faults(state: ClusterState, node: str) -> list[HostFault]:
     if (health := state.health.get(node)) is None:
         return []
     faults = (
-        HostFault("hypervisor", health.hypervisor, f"run 'systemctl restart libvirtd' on {node}"),
+        HostFault(
+            "hypervisor",
+            health.hypervisor,
+            f"run 'systemctl restart libvirtd' on {node} (virtqemud on a host that uses it)",
+        ),
         HostFault(
             "data_disk", health.data_disk, f"free space on that disk of {node}, or repair it"
         ),

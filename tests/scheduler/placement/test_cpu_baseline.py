@@ -99,6 +99,9 @@ def test_newest_common_machine_type_is_chosen() -> None:
     assert common_machine([machines("debian13"), machines("debian12")]) == "pc-q35-7.2"
     assert common_machine([("pc-q35-jammy", "pc-q35-6.2"), machines("debian12")]) == "pc-q35-6.2"
     assert common_machine([("pc-q35-jammy",), ("pc-q35-jammy",)]) == ""
+    rhel = ("pc-q35-rhel9.6.0", "pc-q35-rhel10.0.0", "pc-q35-rhel10.2.0")
+    assert common_machine([rhel, rhel[:2]]) == "pc-q35-rhel10.0.0"
+    assert common_machine([rhel, machines("debian13")]) == ""
     assert common_machine([("pc-q35-6.2",), ("pc-q35-7.2",)]) == ""
 
 

@@ -9,8 +9,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.daemon.host.node_report import record_for_level
 from blixard.model.errors import BlixardError
-from blixard.model.host_cpu import HostOffer
+from blixard.model.hardware import NicModel
+from blixard.model.host_cpu import NIC_MODELS_LEVEL, HostOffer
 from blixard.model.image import ImageFormat
 from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
 from blixard.model.replicated.commands import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
@@ -18,6 +20,7 @@ from blixard.model.replicated.records import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform
 from blixard.scheduler.placement import platform as platforms
+from blixard.scheduler.placement.filters import check_new_vm
 from blixard.state.cluster import ClusterState
 from tests.support.vm.cpus import cpu, machines
 
@@ -224,3 +227,16 @@ def test_live_migration_checks_the_cpu_model_that_the_guest_started_with() -> No
         assert "started with CPU model Nehalem" in blocker("Nehalem", platform, NEW)
         assert blocker("host", platform, with_offer(OLD)) == ""
         assert "--cpu-model ''" in blocker("host", platform, NEW)
+
+
+def test_vm_is_kept_off_a_node_that_lacks_its_network_card() -> None:
+    lacking = with_offer(OLD, missing_nic_models=("vmxnet3",))
+    imported = replace(vm(1), spec=VmSpec(name="web1", nic_model=NicModel.VMXNET3))
+    assert not platforms.start_blocker(vm(1), lacking, TABLE)
+    assert not platforms.start_blocker(imported, OLD, TABLE)
+    assert "vmxnet3" in platforms.live_migration_blocker(imported, OLD, lacking, TABLE)
+    with pytest.raises(BlixardError, match="QEMU on c does not support the network card vmxnet3"):
+        check_new_vm(cluster(lacking), imported, "c")
+    assert record_for_level(lacking, NIC_MODELS_LEVEL - 1).offer == OLD.offer
+    restored, warnings = platforms.without_unavailable_models(cluster(lacking), imported.spec)
+    assert (restored.nic_model, len(warnings)) == (NicModel.E1000E, 1)

@@ -1,1 +1,1 @@
-"""Probes the host's accelerator and CPU."""
+"""Probes the host's QEMU, accelerator and CPU."""

@@ -6,9 +6,11 @@ from typing import Any
 
 import libvirt
 import structlog
+from msgspec import UNSET
 
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.errors import is_connection_lost
+from blixard.hypervisor.libvirt.host import qemu
 from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.model.host_cpu import HostCpu, HostOffer
 
@@ -30,7 +32,10 @@ def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | Non
     if not machines or cpu is None:
         return None
     models = cpu_xml.usable_models(connect.getDomainCapabilities(*_selector(accelerator)))
-    return HostOffer(machines=machines, cpu=cpu, cpu_models=models)
+    missing = qemu.missing_nic_models(qemu.read_capabilities(capabilities).emulator)
+    return HostOffer(
+        machines=machines, cpu=cpu, cpu_models=models, missing_nic_models=missing or UNSET
+    )
 
 
 def _selector(accelerator: Accelerator) -> tuple[None, str, str, str]:

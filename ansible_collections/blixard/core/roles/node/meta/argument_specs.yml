@@ -184,10 +184,10 @@ argument_specs:
       blixard_firewall:
         description:
           - The firewall in which to open the ports.
-          - V(auto) uses firewalld or nftables, whichever is running. If neither is running, no
-            firewall is set up.
+          - V(auto) uses firewalld or nftables, whichever is running, and ufw if it is enabled. The role
+            never enables a firewall.
         type: str
-        choices: [auto, firewalld, nftables, none]
+        choices: [auto, firewalld, nftables, ufw, none]
         default: auto
       blixard_nftables_chain:
         description: With nftables, the chain in C(/etc/nftables.conf) that filters incoming traffic.

@@ -14,3 +14,17 @@
 - name: Open the ports in nftables
   ansible.builtin.include_tasks: nftables.yml
   when: blixard_firewall_used == 'nftables'
+
+# ufw.service is active even while ufw is disabled. ufw can also filter in addition to nftables.service.
+- name: Check whether ufw is enabled
+  ansible.builtin.command:
+    argv: [env, LC_ALL=C, LANGUAGE=C, ufw, status]
+  register: blixard_ufw
+  changed_when: false
+  failed_when: false # ufw may not be installed
+  check_mode: false
+  when: blixard_firewall == 'auto'
+
+- name: Open the ports in ufw
+  ansible.builtin.include_tasks: ufw.yml
+  when: "blixard_firewall == 'ufw' or 'Status: active' in blixard_ufw.stdout | default('')"

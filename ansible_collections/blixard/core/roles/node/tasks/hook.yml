@@ -27,7 +27,7 @@
   when: not blixard_own_hook.stat.exists
 
 - name: Reload libvirt's hooks
-  ansible.builtin.command:
-    argv: [systemctl, try-reload-or-restart, libvirtd.service]
-  changed_when: true
+  ansible.builtin.include_tasks: libvirt_daemon.yml
+  vars:
+    blixard_libvirt_action: try-reload-or-restart
   when: blixard_hook_copied is changed and not ansible_check_mode

@@ -10,7 +10,38 @@
     path: "{{ blixard_migration_certificates }}"
     state: directory
     owner: root
-    group: libvirt-qemu
+    mode: "0750"
+
+- name: Ask libvirt for QEMU's group
+  ansible.builtin.command:
+    argv:
+      - timeout
+      - "120"
+      - virsh
+      - --readonly
+      - --connect={{ blixard_settings.vm.libvirt_uri | default('qemu:///system') }}
+      - capabilities
+  register: blixard_capabilities
+  changed_when: false
+  failed_when: false # libvirt may be stopped until blixardd starts it
+  check_mode: false
+
+- name: Look for QEMU's usual groups in case libvirt does not answer
+  ansible.builtin.command:
+    argv: [getent, group, libvirt-qemu, qemu]
+  register: blixard_usual_groups
+  changed_when: false
+  failed_when: not blixard_usual_groups.stdout
+  check_mode: false
+  when: "'<model>dac</model>' not in blixard_capabilities.stdout"
+
+- name: Let QEMU read the migration certificates
+  ansible.builtin.file:
+    path: "{{ blixard_migration_certificates }}"
+    state: directory
+    group: >-
+      {{ blixard_capabilities.stdout | regex_findall('>[+][0-9]+:[+]([0-9]+)</baselabel>') | first
+         if blixard_usual_groups is skipped else blixard_usual_groups.stdout.split(':') | first }}
     mode: "0750"
 
 - name: Look for the operator's own settings for migration with TLS
@@ -35,8 +66,8 @@
   register: blixard_qemu_conf_written
 
 # libvirtd reads qemu.conf only when it starts. Guests keep running.
-- name: Restart libvirtd
-  ansible.builtin.command:
-    argv: [systemctl, try-restart, libvirtd.service]
-  changed_when: true
+- name: Restart libvirt
+  ansible.builtin.include_tasks: libvirt_daemon.yml
+  vars:
+    blixard_libvirt_action: try-restart
   when: blixard_qemu_conf_written is changed and not ansible_check_mode
