@@ -16,6 +16,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
+from blixard.fileio import strict_paths
 from tests.support.programs import command
 from tests.support.programs.daemon import DaemonProcess, scratch_directory, use_fork_servers
 
@@ -23,6 +24,7 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory, use_
 # them, even if the environment disables the cache.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+strict_paths.install()  # as the programs do, whose code many tests run in this process
 
 TEARDOWN_SECONDS = 180
 STARTING = frozenset({"daemons", "spawn", "complete", "begin"})

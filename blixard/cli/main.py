@@ -13,6 +13,7 @@ import typer
 from blixard.cli.base import encodings, failures
 from blixard.cli.base.failures import CommandError, MultiTargetError, OutputError
 from blixard.cli.loader import load_root
+from blixard.fileio import strict_paths
 
 
 @cache
@@ -23,6 +24,7 @@ def build() -> Any:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return the exit code."""
+    strict_paths.install()
     encodings.tolerate_encoding_errors()
     try:
         return _run(arguments)

@@ -18,6 +18,7 @@ from blixard import __version__
 from blixard.aiokit.blocking import in_thread, install_executor
 from blixard.config.loader import DEFAULT_PATH, LoadedSettings, load
 from blixard.daemon.host.systemd import READY, notify
+from blixard.fileio import strict_paths
 from blixard.model.errors import BlixardError, invalid
 from blixard.observability import logging
 
@@ -37,6 +38,7 @@ EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restar
 
 def main() -> None:
     """Run until SIGTERM or SIGINT. Exit codes: 0 stopped, 1 failed, 78 bad configuration."""
+    strict_paths.install()
     arguments = build_parser().parse_args()
     try:
         loaded = _load_settings(arguments)

@@ -24,12 +24,14 @@ import msgspec
 from blixard.backups.store_io.protocol import Connect
 from blixard.backups.store_io.server import serve
 from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
+from blixard.fileio import strict_paths
 
 IDLE_SECONDS = 30.0
 
 
 def main() -> None:
     """Serve connections until the daemon closes the control socket."""
+    strict_paths.install()
     # Ignore stop signals. systemd or a terminal sends them to both the daemon and this process, but
     # the daemon needs this process during shutdown to remove the daemon's lease files from the
     # store.

@@ -13,6 +13,7 @@ import sys
 
 from blixard.dataplane.sidecar.confinement import confine
 from blixard.dataplane.sidecar.messages import receive_message
+from blixard.fileio import strict_paths
 from blixard.images.mover import messages as m
 from blixard.images.mover.worker import Worker, lock_store
 
@@ -22,6 +23,7 @@ NICENESS = 5
 
 def main() -> None:
     """Serve the daemon until the control socket is closed."""
+    strict_paths.install()
     # Ignore termination signals. A service manager or a terminal sends them to the daemon and the
     # mover alike, but only the daemon should decide when the mover stops.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

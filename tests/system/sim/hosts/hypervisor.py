@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 from random import Random
@@ -125,7 +126,7 @@ class Connection:
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._to, name)
-        if not asyncio.iscoroutinefunction(method):
+        if not inspect.iscoroutinefunction(method):
             return method
 
         async def call(*arguments: Any, **kwargs: Any) -> Any:
