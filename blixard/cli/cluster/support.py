@@ -47,7 +47,7 @@ async def support(
     keys, passwords or user-data. Nothing is uploaded.
 
     The command requires the role admin, and works without quorum. If this host's daemon is down,
-    the archive describes only this host. See docs/operations/troubleshooting.md.
+    the archive describes only this host. See docs/operations/support.md.
 
     Examples:
         sudo blixard support
