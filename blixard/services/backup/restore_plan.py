@@ -115,7 +115,7 @@ class RestorePlan:
             planning_state, images=planning_state.images.insert(image.key, image)
         )
         spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
-        spec, cpu_warnings = without_unavailable_models(state, spec)
+        spec, model_warnings = without_unavailable_models(state, spec)
         create_command = plan_vm(planning_state, self._desired_vm(spec, image)).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec
@@ -139,7 +139,7 @@ class RestorePlan:
             ),
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
-        self.warnings = adapted.warnings + pools.warnings + network_warnings + cpu_warnings
+        self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if fenced_vm is not None:

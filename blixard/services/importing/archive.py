@@ -81,8 +81,8 @@ async def _import_archive(
     spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
     starts = request.power is Power.RUNNING
     spec, group_warnings = omit_missing_groups(state, spec, tenant, starts=starts)
-    spec, cpu_warnings = without_unavailable_models(state, spec)
-    warnings += group_warnings + cpu_warnings
+    spec, model_warnings = without_unavailable_models(state, spec)
+    warnings += group_warnings + model_warnings
     registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:
         return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)
