@@ -336,6 +336,7 @@ ROOT = Group(
         "Cluster": (
             Command("status", "cluster.status", "Show the cluster's health and its problems."),
             Command("top", "usage.top", "Show the CPU, memory, disk and network usage."),
+            Command("export", "cluster.playbook", "Print the cluster as an Ansible playbook."),
             _NODE,
             _CLUSTER,
             _OPERATION,

@@ -247,6 +247,7 @@ class Client:
     verify_audit = _blocking(AsyncClient.verify_audit)
 
     node_diagnostics = _blocking(AsyncClient.node_diagnostics)
+    export_playbook = _blocking(AsyncClient.export_playbook)
     problems = _blocking(AsyncClient.problems)
     status = _blocking(AsyncClient.status)
     watch = _blocking_stream(AsyncClient.watch)

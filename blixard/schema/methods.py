@@ -380,6 +380,7 @@ METHODS: tuple[Method, ...] = (
          needs_quorum=False, resource=ResourceKind.CLUSTER),
     _row(_USAGE, r.ListLocalUsageRequest, r.ListLocalUsageReply, "cluster.migrate",
          needs_quorum=False, resource=ResourceKind.CLUSTER),
+    _row(_CLUSTER, r.ExportPlaybookRequest, r.ExportPlaybookReply),
     _row(_PROBLEM, r.ListProblemsRequest, r.ListProblemsReply, needs_quorum=False),
     _row(_PROBLEM, r.GetNodeObservationsRequest, r.NodeObservations, "cluster.migrate",
          needs_quorum=False),

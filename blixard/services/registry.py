@@ -28,6 +28,8 @@ from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
+from blixard.services.playbook import rpcs as playbook
+from blixard.services.playbook.service import PlaybookService
 from blixard.services.pools import rpcs as pools
 from blixard.services.problems import rpcs as problems
 from blixard.services.problems.service import ProblemService
@@ -70,6 +72,7 @@ _SUBJECTS = (
     importing,
     migration,
     network,
+    playbook,
     pools,
     problems,
     replication,
@@ -95,6 +98,7 @@ def build_handlers(
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
         ProblemService: problem_service,
+        PlaybookService: PlaybookService(),
         WatchService: WatchService(),
         UsageService: UsageService(),
         UserDataService: UserDataService(),

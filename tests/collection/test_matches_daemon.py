@@ -158,7 +158,7 @@ WITHOUT_A_MODULE = {
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData "
-        "ListEnrolments RevokeEnrolment CreateSignInLink GetNodeDiagnostics"
+        "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook GetNodeDiagnostics"
     ),
 }
 

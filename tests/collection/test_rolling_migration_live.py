@@ -6,7 +6,7 @@ import asyncio
 import random
 import sys
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from blixard.model.cluster import Member, MemberState
 from blixard.model.placement import NodeState
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from blixard.state.cluster import ClusterState
 from tests.collection.conftest import TIMEOUT_S, Begin
 from tests.collection.hosts import Hosts
 from tests.support.clusters.seed_node import ANY_PORT, SeedNode, free_address, node_settings
@@ -104,6 +105,21 @@ class Cluster:
         daemon = Daemon(self._settings[here.name])
         await daemon.start()
         self._daemons[here.name] = daemon
+
+    def state(self, name: str) -> ClusterState:
+        """The replicated state, as a host has applied it."""
+        runtime = self._daemons[name].runtime
+        assert runtime is not None
+        return runtime.node_ctx.state
+
+    async def until(self, predicate: Callable[[ClusterState], bool]) -> None:
+        """Wait until the first host's state satisfies `predicate`."""
+        runtime = self._daemons[NAMES[0]].runtime
+        assert runtime is not None
+        async with asyncio.timeout(TIMEOUT_S):
+            async for _ in runtime.node_ctx.consensus.watch():
+                if predicate(runtime.node_ctx.state):
+                    return
 
     def backend(self, name: str) -> FakeBackend:
         """The hypervisor of a host."""

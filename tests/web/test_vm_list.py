@@ -104,3 +104,23 @@ def test_bulk_actions_show_a_plan_and_a_result_for_each_vm(ui: Ui, cluster: WebC
     fill(dialog, confirmation="delete")
     page.keyboard.press("Enter")
     expect(page.get_by_text("No VMs match")).to_be_attached()
+
+
+def test_the_filtered_vms_or_a_tenant_are_exported_as_a_playbook(
+    ui: Ui, cluster: WebCluster
+) -> None:
+    page = ui.open("/vms?q=sandbox", user="viewer")
+    expect_rows(page, "sandbox")
+    press(page, "Export playbook")
+    preview = page.get_by_role("dialog").locator("pre")
+    expect(preview).to_contain_text("name: VM sandbox")
+    expect(preview).not_to_contain_text("acme-app")
+    assert_accessible(page)
+
+    page.get_by_label("Resources").select_option(label="Tenant acme")
+    expect(preview).to_contain_text("name: VM acme-app")
+    with page.expect_download() as download:
+        press(page, "Download")
+    assert download.value.suggested_filename == "acme.yml"
+    expected = cluster.client.export_playbook(tenant="acme").playbook
+    assert download.value.path().read_text() == expected

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from hashlib import sha256
 from pathlib import Path
@@ -37,6 +37,13 @@ class ClusterCalls(Calls):
         An empty `name` selects the connected node. The node can take a minute to answer.
         """
         return await self._unary(r.GetNodeDiagnosticsRequest(name=name), r.NodeDiagnostics)
+
+    async def export_playbook(
+        self, *, tenant: str = "", vms: Sequence[str] = (), labels: Mapping[str, str] | None = None
+    ) -> r.ExportPlaybookReply:
+        """Return the cluster, a tenant or some VMs as an Ansible playbook."""
+        request = r.ExportPlaybookRequest(tenant=tenant, vms=tuple(vms), labels=dict(labels or {}))
+        return await self._unary(request, r.ExportPlaybookReply)
 
     async def nodes(self) -> r.ListNodesReply:
         """List the cluster's nodes."""

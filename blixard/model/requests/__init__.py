@@ -24,6 +24,7 @@ from blixard.model.requests.network import *
 from blixard.model.requests.operation import *
 from blixard.model.requests.placement import *
 from blixard.model.requests.platform import *
+from blixard.model.requests.playbook import *
 from blixard.model.requests.pool import *
 from blixard.model.requests.problem import *
 from blixard.model.requests.schedule import *

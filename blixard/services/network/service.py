@@ -92,11 +92,12 @@ def _merged(state: ClusterState, request: r.SetNetworkRequest, old: NetworkSpec)
         nodes=tuple(sorted(set(spec.nodes))),
         trunk=",".join(vlan_ranges(parse_vlans(spec.trunk))),
         subnet=spec.subnet and str(IPv4Network(spec.subnet)),
-        mtu=0 if spec.bridge else spec.mtu or _default_mtu(state),
+        mtu=0 if spec.bridge else spec.mtu or default_mtu(state),
     )
 
 
-def _default_mtu(state: ClusterState) -> int:
+def default_mtu(state: ClusterState) -> int:
+    """Return the MTU of a VXLAN network that does not specify one."""
     uses_ipv6 = any(member.address.startswith("[") for member in state.members.values())
     return _ETHERNET_MTU - VXLAN_OVERHEAD[6 if uses_ipv6 else 4]
 

@@ -97,6 +97,8 @@ PROMISES = {
     "::test_whoami_reflects_role_tenants_and_policies",
     "methods that you may call on that VM": "services/access/test_allowed.py"
     "::test_allowed_actions_are_decided_for_the_vm",
+    "includes only the kinds of": "services/playbook/test_export.py"
+    "::test_the_export_reveals_only_what_the_caller_may_list",
     "`Watch` is authorized as": "services/watch/test_stream.py"
     "::test_a_policy_on_a_list_method_applies_to_its_kind",
     "`blixard vm history`": "services/audit/test_vm_history.py"

@@ -18,6 +18,7 @@ import {
 import { bytes, count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useLeaveGuard } from "../../lib/leave-guard.js";
+import { saveFile } from "../../lib/save-file.js";
 import { diskOptions } from "./backup-dialogs.js";
 
 /** @typedef {Schema<"VmBackupFile">} BackupFile */
@@ -25,7 +26,6 @@ import { diskOptions } from "./backup-dialogs.js";
 /** The page holds a download in memory, because the request needs a header that a link cannot send. */
 const DOWNLOAD_BYTES_MAX = 512 * 2 ** 20;
 const ROWS_MAX = 200;
-const REVOKE_DELAY_MS = 60_000;
 
 /**
  * Saves a file, or a directory as a tar archive, and returns the warnings.
@@ -53,11 +53,7 @@ async function download(request, name, signal, onProgress) {
   };
   const last = await callToEnd("VmService/ReadVmBackupFile", request, { signal, onItem });
   if (!last?.sha256) throw new ApiError({ code: "unavailable", message: "The download was interrupted." });
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
-  link.download = name + suffix;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), REVOKE_DELAY_MS);
+  saveFile(name + suffix, parts);
   return last.warnings;
 }
 

@@ -9,6 +9,7 @@ import { useUsage } from "../../store/usage.js";
 import { nameKey, sortVms, toLines } from "./arrange.js";
 import { BulkActions, hasBulkActions } from "./bulk-actions.js";
 import { COLUMNS } from "./columns.js";
+import { ExportButton } from "./export-dialog.js";
 import { Filters, useFacets } from "./filters.js";
 import { vmFilter } from "./query.js";
 import { useSelection } from "./selection.js";
@@ -88,6 +89,7 @@ export default function VmList({ query: { q = "", group = "", sort = "name" } })
     : q.trim()
       ? `${number(matching.length)} of ${count(all.length, "VM")}`
       : `${count(all.length, "VM")}, ${number(running)} running`;
+  const exported = selection.vms.length || !q.trim() ? selection.vms : matching;
   const table = html`
     <${VmTable}
       vms=${matching}
@@ -102,7 +104,7 @@ export default function VmList({ query: { q = "", group = "", sort = "name" } })
     />
   `;
   return html`
-    <${Page} title="Virtual machines" subtitle=${html`<span role="status">${summary}</span>`} actions=${html`<${DeletedVmsButton} /><${CreateButtons} />`} fill>
+    <${Page} title="Virtual machines" subtitle=${html`<span role="status">${summary}</span>`} actions=${html`<${DeletedVmsButton} /><${ExportButton} vms=${exported} tenants=${facets.tenants} /><${CreateButtons} />`} fill>
       <div class="card vm-list" aria-busy=${!synced}>
         ${selection.vms.length ? html`<${BulkActions} selection=${selection} />` : html`<${Filters} q=${q} group=${group} facets=${facets} />`}
         ${lines.length ? table : html`<${NoRows} synced=${synced} filtered=${all.length > 0} />`}

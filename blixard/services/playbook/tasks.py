@@ -1,0 +1,211 @@
+"""Builds the tasks of a playbook, in an order in which an empty cluster accepts them. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.records import ImageRecord, VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.model.volume import VolumeRecord
+from blixard.scheduler.vm.create import check_boot_source
+from blixard.scheduler.vm.update import effective_power
+from blixard.services.network.service import default_mtu
+from blixard.services.playbook import options as convert
+from blixard.services.playbook.document import Expression, Play
+from blixard.services.playbook.options import Options, identity, spec_options
+from blixard.services.playbook.selection import Section, Selection, groups_in_dependency_order
+from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
+from blixard.state.cluster import ClusterState
+
+
+def build_play(state: ClusterState, selection: Selection) -> Play:
+    """Return the play that declares the selected resources."""
+    return _PlayBuilder(state, selection).build()
+
+
+class _PlayBuilder:
+    """Collects the tasks, variables and warnings of one play."""
+
+    def __init__(self, state: ClusterState, selection: Selection) -> None:
+        self._state = state
+        self._selection = selection
+        self._play = Play(f"Configure {selection.title}", warnings=list(selection.warnings))
+        self._required_variables: dict[str, str] = {}
+
+    def build(self) -> Play:
+        if Section.SETTINGS in self._selection.names:
+            self._add_settings()
+        self._add_infrastructure()
+        keys = set(self._names(Section.IMAGES))
+        # The order of creation decides which version of an image is the newest.
+        images = {image.key: image for image in self._state.images_sorted() if image.key in keys}
+        for image in images.values():
+            self._add_image(image)
+        self._add_vms_and_volumes(images)
+        for name in self._names(Section.SCHEDULES):
+            schedule = self._state.schedules[name]
+            tenant = {"tenant": schedule.tenant} if schedule.tenant else {}
+            options = {"name": name, **tenant, **spec_options(schedule.spec)}
+            self._add(f"Backup schedule {name}", "backup_schedule", options)
+        self._add_restrictions()
+        if self._required_variables:
+            self._play.tasks[:0] = _variable_check(self._required_variables)
+        return self._play
+
+    def _names(self, section: Section) -> list[str]:
+        return self._selection.names.get(section, [])
+
+    def _add(self, title: str, module: str, options: Options) -> None:
+        self._play.tasks.append({"name": title, f"blixard.core.blixard_{module}": options})
+
+    def _variable(self, name: str, description: str, *, required_by: str = "") -> Expression:
+        """Declare a variable. `required_by` is a VM that must not be created without it."""
+        stem = name = re.sub(r"\W", "_", name.lower())
+        number = 1
+        while name in self._play.variables:  # The images a-b and a.b have the same stem.
+            number += 1
+            name = f"{stem}_{number}"
+        self._play.variables[name] = description
+        if required_by:
+            self._required_variables[name] = required_by
+        return Expression(f"{name} | default(omit)")
+
+    def _add_settings(self) -> None:
+        groups = {
+            "placement": spec_options(self._state.placement_rules),
+            "images": spec_options(self._state.image_rules),
+        }
+        if options := {name: rules for name, rules in groups.items() if rules}:
+            self._add("Cluster settings", "cluster", options)
+        if seconds := self._state.vm_retention_seconds:
+            retention = {"keep": convert.duration(seconds)}
+            self._add("Retention of deleted VMs", "vm_retention", retention)
+
+    def _add_infrastructure(self) -> None:
+        state = self._state
+        for name in self._names(Section.POOLS):
+            options = spec_options(state.pools[name].spec)
+            options.pop("quotas", None)  # see _add_restrictions
+            self._add(f"Pool {name}", "pool", options)
+        for name in self._names(Section.NETWORKS):
+            options = spec_options(state.networks[name].spec)
+            if options.get("mtu") == default_mtu(state):
+                del options["mtu"]
+            self._add(f"Network {name}", "network", options)
+        for name in groups_in_dependency_order(state, self._names(Section.SECURITY_GROUPS)):
+            group = state.security_groups[name]
+            options = identity(name, group.tenant) | spec_options(group.spec)
+            self._add(f"Security group {name}", "security_group", options)
+
+    def _add_image(self, image: ImageRecord) -> None:
+        options = convert.image_options(image)
+        for option, noun in (("path", "file"), ("url", "URL")):
+            description = f"the {noun} of image {image.key}"
+            options[option] = self._variable(f"image_{image.key}_{option}", description)
+        self._add(f"Image {image.key}", "image", options)
+
+    def _add_vms_and_volumes(self, images: Mapping[str, ImageRecord]) -> None:
+        # A volume task creates a local volume on the node that answers, which would force the
+        # volume's VM onto that node. So the VM's task creates such a volume.
+        attached = {disk.volume for vm in self._selection.vms for disk in vm.spec.disks}
+        created_with_vm = {}
+        for name in self._names(Section.VOLUMES):
+            volume = self._state.volumes[name]
+            pool = self._state.pools.get(volume.pool or "")
+            if name not in attached or (pool and (pool.spec.shared or len(pool.spec.nodes) == 1)):
+                self._add(f"Volume {name}", "volume", convert.volume_options(volume))
+            else:
+                created_with_vm[name] = volume
+        # VMs with a home node come first, so that the scheduler places the other VMs around them.
+        for vm in sorted(self._selection.vms, key=lambda vm: not vm.home):
+            self._add_vm(vm, images.get(vm.image))
+            for disk in vm.spec.disks:
+                if disk.volume in created_with_vm:
+                    self._add_volume_settings(created_with_vm[disk.volume], vm)
+
+    def _add_volume_settings(self, volume: VolumeRecord, vm: VmRecord) -> None:
+        """Add a task for the settings that the VM's task cannot give its volume, if any."""
+        options = convert.volume_options(volume)
+        del options["size"]
+        if options.pop("pool", "") != vm.spec.pool:
+            options["pool"] = volume.pool or "default"
+        if options != identity(volume.name, volume.owner):
+            self._add(f"Volume {volume.name}", "volume", options)
+
+    def _add_vm(self, vm: VmRecord, image: ImageRecord | None) -> None:
+        options = identity(vm.name, vm.owner) | self._power_options(vm)
+        if vm.home:
+            options["node"] = vm.home
+            if vm.home != vm.node:
+                self._play.warnings.append(
+                    f"VM {vm.name} is on {vm.node}, and its task migrates it to its home node "
+                    f"{vm.home}"
+                )
+        options |= convert.vm_options(vm, image)
+        if vm.user_data_fingerprint:
+            options["user_data"] = self._variable(
+                f"vm_{vm.name}_user_data", f"the user-data of VM {vm.name}", required_by=vm.name
+            )
+        try:
+            check_boot_source(vm.spec)
+        except BlixardError:  # The VM was installed from a disc that has since been ejected.
+            options["cdrom"] = self._variable(
+                f"vm_{vm.name}_cdrom",
+                f"the image from which to install VM {vm.name}",
+                required_by=vm.name,
+            )
+        self._add(f"VM {vm.name}", "vm", options)
+
+    def _power_options(self, vm: VmRecord) -> Options:
+        """Return the options that leave the VM's power state as it is."""
+        power = effective_power(vm)
+        is_faulty = vm.state in {VmState.FAILED, VmState.UNKNOWN}
+        if is_faulty or power is Power.PAUSED:  # A VM cannot be created paused.
+            condition = f"in state {vm.state}" if is_faulty else "paused"
+            self._play.warnings.append(
+                f"VM {vm.name} is {condition}, so its task sets no power state"
+            )
+            return {"wait": False} if is_faulty else {}
+        if power is Power.RUNNING:
+            return {"state": "started"}
+        # For a guest that has shut itself down, `stopped` would change the desired state.
+        return {"state": "stopped"} if vm.power is Power.STOPPED else {}
+
+    def _add_restrictions(self) -> None:
+        """Add quotas and policies. They come last, because older resources may violate them."""
+        state = self._state
+        for name in self._names(Section.POOLS):
+            if quotas := spec_options(state.pools[name].spec).get("quotas"):
+                self._add(f"Quotas of pool {name}", "pool", {"name": name, "quotas": quotas})
+        # A new quota inherits its omitted limits from the default quota, so that one comes last.
+        tenants = sorted(self._names(Section.QUOTAS), key=lambda name: name == DEFAULT_QUOTA_TENANT)
+        for tenant in tenants:
+            title = "Default quota" if tenant == DEFAULT_QUOTA_TENANT else f"Quota of {tenant}"
+            self._add(title, "quota", convert.quota_options(state.quotas[tenant]))
+        for name in self._names(Section.POLICIES):
+            self._add(f"Policy {name}", "policy", {"name": name, "text": state.policies[name].text})
+
+
+def _variable_check(vms_by_variable: Mapping[str, str]) -> list[Options]:
+    """Return tasks that fail before any change if a missing VM lacks one of its variables.
+
+    A guest reads its user-data only at the first boot, so a later run could not make up for it.
+    """
+    return [
+        {"name": "List the existing VMs", "blixard.core.blixard_vm_info": {}, "register": "found"},
+        {
+            "name": "Check the variables of new VMs",
+            "ansible.builtin.assert": {
+                "that": "lookup('vars', item.key, default=false) not in [false, none]",
+                "fail_msg": Expression("'Set ' ~ item.key ~ ' to create VM ' ~ item.value"),
+                "quiet": True,
+            },
+            "loop": Expression("required | dict2items | rejectattr('value', 'in', existing)"),
+            "vars": {
+                "existing": Expression("found.vms | map(attribute='spec.name') | list"),
+                "required": dict(vms_by_variable),
+            },
+        },
+    ]
