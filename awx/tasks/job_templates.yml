@@ -48,6 +48,10 @@
       description: Upgrades and reboots the hosts in sequence while their VMs keep running
       playbook: rolling_migration
       on_nodes: true
+    - name: Verify the cluster
+      description: Tests the hosts, networks, pools and backup stores with temporary guests
+      playbook: verify
+      on_nodes: true
   loop_control:
     label: "{{ item.name }}"
   register: awx_job_templates

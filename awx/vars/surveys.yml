@@ -276,3 +276,28 @@ awx_surveys:
       max: 100
     - *unmovable
     - *return
+
+  verify:
+    - variable: blixard_verify_allow_emulation
+      question_name: Accept emulation
+      question_description: Report a host without KVM as a warning, instead of a failure.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+    - variable: verify_fence_host
+      question_name: Host to reset
+      question_description: >-
+        The fencing test resets this host, which must have no guests. Leave empty to omit the test.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: blixard_verify_cleanup_only
+      question_name: Only clean up
+      question_description: Remove what a cancelled job has left, and run no checks.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]

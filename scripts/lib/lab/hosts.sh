@@ -141,6 +141,18 @@ install_extra_packages() {
         'find /srv/debs -name "*.deb" -exec dpkg --install --skip-same-version {} + >/dev/null && rm -r /srv/debs'
 }
 
+# extend_mirror HOST: offers EXTRA_PACKAGES to the host's apt.
+extend_mirror() {
+    local release directory
+    release=$(release_of "$1")
+    make_layer base "$release"
+    make_layer repo "$release"
+    directory=$(layer repo "$release")
+    cp -a "$directory" "$(root_of "$1")/srv/"
+    echo "deb [trusted=yes] file:/srv/${directory##*/} ./" >"$(root_of "$1")/etc/apt/sources.list.d/${directory##*/}.list"
+    in_host "$1" apt-get -qq update
+}
+
 # boot_host HOST: returns immediately. Use await_host to wait for the boot.
 boot_host() {
     local directory=$STATE/hosts/$1 machine network_wrapper

@@ -8,6 +8,7 @@
 #   python  /opt: the virtual environment with those wheels
 #   code    Blixard itself, from this checkout, installed as the README says; copied into each host
 #   debs    the packages in $EXTRA_PACKAGES with the dependencies that base lacks, for `scripts/lab install`
+#   repo    those packages with all their dependencies, as a repository for `scripts/lab mirror`
 #
 # A host uses bare, base, or python on top of base. python only adds files, so the layers can be combined either
 # by overlayfs or by copying.
@@ -56,6 +57,11 @@ key_of_debs() {
     basename "$(layer base "$1")"
     declare -f fill_debs
     echo "${EXTRA_PACKAGES[@]}"
+}
+
+key_of_repo() {
+    key_of_debs "$1"
+    declare -f fill_repo
 }
 
 # make_layer KIND RELEASE: builds the layer if it is missing. Takes a lock, because two labs may need the same
@@ -162,6 +168,7 @@ fill_python() {
     run_in_base "$2" "$binds" "${pip[@]}" install --target /opt/build hatchling
 }
 
+# fill_debs DIRECTORY RELEASE [APT_OPTION...]
 fill_debs() {
     local apt=(apt-get -qq -y -o Debug::NoLocking=1 -o Dir::Cache=/mnt/cache -o Dir::State::Lists=/mnt/lists
         -o Dir::Etc::SourceList=/mnt/etc/apt/sources.list -o Dir::Etc::SourceParts=/mnt/etc/apt/sources.list.d)
@@ -169,9 +176,18 @@ fill_debs() {
     if [ "$2" != "$(host_release)" ] && ! is_debian; then echo "deb $(debian_archive) $2 main" >"$1/etc/apt/sources.list"; fi
     if [ "$2" = "$(host_release)" ]; then use_host_sources "$1" "$2"; else use_debian_sources "$1" "$2"; fi
     run_in_base "$2" "/mnt $1" "${apt[@]}" update
-    run_in_base "$2" "/mnt $1" "${apt[@]}" --no-install-recommends --download-only install "${EXTRA_PACKAGES[@]}"
+    run_in_base "$2" "/mnt $1" "${apt[@]}" "${@:3}" --no-install-recommends --download-only install "${EXTRA_PACKAGES[@]}"
     find "$1/cache/archives" -name '*.deb' -exec mv -t "$1" {} +
     rm -r "${1:?}"/{etc,lists,cache}
+}
+
+fill_repo() {
+    local file
+    fill_debs "$1" "$2" -o Dir::State::status=/dev/null # as if no package were installed
+    for file in "$1"/*.deb; do
+        dpkg-deb --field "$file"
+        printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "${file##*/}" "$(stat -c %s "$file")" "$(sha256sum "$file" | cut -d' ' -f1)"
+    done >"$1/Packages"
 }
 
 # The web UI's libraries come from the checkout, where scripts/setup puts them, so this build needs no network.

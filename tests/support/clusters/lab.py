@@ -40,6 +40,11 @@ class Lab:
         """Run a shell command on a host and return its output."""
         return self("ssh", host, command).strip()
 
+    def mirror_guest_packages(self, host: str) -> None:
+        """Add the packages from which blixard.core.verify builds its guest to a host's mirror."""
+        boot = ("linux-image-cloud-amd64", "syslinux", "syslinux-common", "systemd-boot-efi")
+        self("mirror", host, *boot, "busybox-static", "mtools", "qemu-guest-agent")
+
     def status(self) -> dict[str, str]:
         """Return each host's status line, with columns separated by one space."""
         lines = (" ".join(line.split()) for line in self("status").splitlines()[1:])

@@ -52,6 +52,7 @@ def lab() -> Iterator[Lab]:
     lab("down")
     try:
         lab("up", "--bare", "--with-libvirt")
+        lab.mirror_guest_packages("node1")
         yield lab
     finally:
         lab("down")

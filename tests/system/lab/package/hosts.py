@@ -53,7 +53,7 @@ class Hosts:
         (self.lab.directory / "hosts.json").write_text(json.dumps(inventory))
 
     def try_play(
-        self, name: str, *options: str, **variables: Path
+        self, name: str, *options: str, **variables: object
     ) -> subprocess.CompletedProcess[str]:
         """Run a playbook of the collection, and return the result even if the playbook failed."""
         extra = json.dumps(variables, default=str)
@@ -61,13 +61,30 @@ class Hosts:
             "ansible-playbook", "-i", "hosts.json", "-e", extra, *options, f"blixard.core.{name}"
         )
 
-    def play(self, name: str, *options: str, **variables: Path) -> int:
+    def play(self, name: str, *options: str, **variables: object) -> int:
         """Run a playbook of the collection, and return the number of changes."""
         done = self.try_play(name, *options, **variables)
         assert done.returncode == 0, done.stdout[-4000:]
         counts = re.findall(r" ok=\d+ +changed=(\d+)", done.stdout)
         assert counts
         return sum(map(int, counts))
+
+    def verify(self, **variables: object) -> list[dict[str, Any]]:
+        """Run blixard.core.verify, and return its results. Variables are given without a prefix."""
+        file = self.lab.directory / "report.json"
+        file.unlink(missing_ok=True)
+        variables |= {"report": file, "allow_emulation": True}
+        done = self.try_play(
+            "verify", **{f"blixard_verify_{name}": value for name, value in variables.items()}
+        )
+        assert file.exists(), done.stdout[-4000:]
+        report = json.loads(file.read_text())
+        assert report["passed"] == (done.returncode == 0)
+        return list(report["results"])
+
+    def start_play(self, name: str, *options: str) -> subprocess.Popen[str]:
+        """Start a playbook of the collection, and do not wait for it."""
+        return self._start("ansible-playbook", "-i", "hosts.json", *options, f"blixard.core.{name}")
 
     def share(self, file: Path) -> str:
         """Copy a file to all hosts, and return its path there."""
@@ -114,8 +131,17 @@ class Hosts:
         return [member["state"] for member in status["members"]]
 
     def _ansible(self, program: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+        with self._start(program, *arguments) as process:
+            try:
+                output, _ = process.communicate()
+            finally:
+                process.kill()
+        print(output)
+        return subprocess.CompletedProcess(program, process.returncode, output)
+
+    def _start(self, program: str, *arguments: str | Path) -> subprocess.Popen[str]:
         settings = {"ANSIBLE_COLLECTIONS_PATH": str(self._collections), "ANSIBLE_PIPELINING": "1"}
-        done = subprocess.run(
+        return subprocess.Popen(
             [BIN / program, *arguments],
             cwd=self.lab.directory,
             env=os.environ | settings,
@@ -123,10 +149,7 @@ class Hosts:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            check=False,
         )
-        print(done.stdout)
-        return done
 
 
 @contextmanager

@@ -35,6 +35,11 @@ def test_bootstrap_on_debian_12_and_13(release: Path, package: Path) -> None:
             assert hosts.run(host, "dpkg --verify blixard; ls /opt") == ""
         assert hosts.play("bootstrap", blixard_deb=package) == 0
 
+        hosts.lab.mirror_guest_packages("node1")
+        results = hosts.verify()
+        assert [row for row in results if row["status"] == "fail"] == []
+        assert [row["status"] for row in results if row["check"] == "migration"] == ["pass"] * 2
+
 
 def test_apt_installs_upgrades_removes_and_purges_under_a_guest(package: Path) -> None:
     host = "node1"

@@ -1,0 +1,4 @@
+---
+galaxy_info:
+  standalone: false
+  description: Tests a cluster with small temporary guests

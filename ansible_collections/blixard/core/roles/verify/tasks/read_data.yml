@@ -1,0 +1,7 @@
+---
+- name: Read the test data
+  blixard.core.blixard_vm_exec:
+    name: "{{ blixard_verify_guest }}"
+    argv: "{{ blixard_verify_in_guest + ['read_data'] }}"
+    wait_timeout: "{{ blixard_verify_timeout }}"
+  register: blixard_verify_read
