@@ -4,8 +4,9 @@ Only the guests of *armed* VMs are frozen. A VM is armed when its node has commi
 and only an armed VM fails over automatically.
 
 The guard runs as its own service, `blixard-guard`, so that fencing still works when blixardd or
-libvirtd hangs. To stay independent of both, this package uses only the standard library. It imports
-no module after startup, because an upgrade replaces the files of a running guard.
+libvirtd hangs. To stay independent of both, this package uses only the standard library and
+`blixard.syscalls`. It imports no module after startup, because an upgrade replaces the files of a
+running guard.
 
 1. blixardd writes `Instructions`: the lease's deadline and the guests to guard (`messages`).
 2. Several times a second, `service.Guard` finds the QEMU processes of those guests (`processes`).

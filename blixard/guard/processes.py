@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from blixard import syscalls
 from blixard.guard.decision import UNIDENTIFIED, ProcessState
 
 _PROC = Path("/proc")
@@ -68,12 +69,12 @@ class QemuProcesses:
     def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
         """Signal the process, unless it has exited. Raises OSError."""
         with suppress(FileNotFoundError, ProcessLookupError):
-            pidfd = os.pidfd_open(process.pid)
+            pidfd = syscalls.pidfd_open(process.pid)
             try:
                 # The PID may have been reused since `find`. A pidfd stays bound to one process, so
                 # a check after opening the pidfd leaves no race.
                 if _read_stat(_PROC / str(process.pid)).start_time == process.start_time:
-                    signal.pidfd_send_signal(pidfd, signal_number)
+                    syscalls.pidfd_send_signal(pidfd, signal_number)
             finally:
                 os.close(pidfd)
 

@@ -13,7 +13,7 @@ import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from blixard import __version__
+from blixard import __version__, syscalls
 from blixard.observability.redaction import redact_text
 
 PROGRAM_TIMEOUT_SECONDS = 60.0
@@ -81,7 +81,7 @@ async def _output_of(command: tuple[str, ...], stdin: str) -> str:
     """Return the output even of a program that fails, as doctor does when it finds a fault."""
     # With uvloop a pipe is a socket, which the program could not open as /dev/stdin. A file in
     # memory can be opened, and can be written even if the disk is full.
-    with os.fdopen(os.memfd_create("stdin"), "w+b") as file:
+    with os.fdopen(syscalls.memfd_create("stdin"), "w+b") as file:
         file.write(stdin.encode())
         file.seek(0)
         process = await asyncio.create_subprocess_exec(

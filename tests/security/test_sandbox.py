@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import uvloop
 
+from blixard import syscalls
 from blixard.security import sandbox as module
 from blixard.security.sandbox import Identity, Limits, Sandbox, fd_path, image_sandbox
 
@@ -82,7 +83,7 @@ async def test_environment_and_other_descriptors_are_not_inherited(tmp_path: Pat
     os.environ["BLX_SECRET"] = "s3cret"
     secret = os.open(tmp_path / "secret", os.O_RDWR | os.O_CREAT)
     os.set_inheritable(secret, True)
-    passed = os.memfd_create("lent")
+    passed = syscalls.memfd_create("lent")
     try:
         assert "s3cret" not in await output_of(default_sandbox(), "cat /proc/self/environ; env")
         fds = await output_of(default_sandbox(), "ls /proc/self/fd", fds=(passed,))

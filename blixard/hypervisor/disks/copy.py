@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from blixard import syscalls
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sparse import data_extents
 from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallback
@@ -172,7 +173,7 @@ class FileCopier:
         offset = self._offset
         if self._use_copy_file_range:
             try:
-                return os.copy_file_range(self._source_fd, self._target_fd, count, offset, offset)
+                return syscalls.copy_file_range(self._source_fd, self._target_fd, count, offset)
             except OSError as error:
                 if error.errno not in _NO_RANGE_COPY:
                     raise

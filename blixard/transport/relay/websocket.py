@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from aiohttp import ClientWebSocketResponse, WebSocketError, WSMsgType, web
 
+from blixard import syscalls
 from blixard.transport.relay.frames import FRAME_BYTES_MAX, FrameError
 from blixard.transport.relay.send_queue import SendQueue
 
@@ -32,7 +33,7 @@ def limit_buffering(transport: asyncio.Transport) -> None:
     transport.set_write_buffer_limits(_UNSENT_BYTES)
     if (sock := transport.get_extra_info("socket")) is not None:
         with suppress(OSError):  # the connection may be closed already
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
+            sock.setsockopt(socket.IPPROTO_TCP, syscalls.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
 
 
 def abort(transport: asyncio.Transport) -> None:

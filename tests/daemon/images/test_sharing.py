@@ -12,6 +12,7 @@ import pytest
 from msgspec import structs
 
 from bench.common.processes import tree
+from blixard import syscalls
 from blixard.client.aio import AsyncClient
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError
@@ -87,7 +88,7 @@ async def test_transfer_sidecar_exits_with_its_daemon_and_the_fetch_resumes() ->
                 if step.wire_bytes:
                     break
             (sidecar,) = tree(daemon.pid)[1:]
-            pidfd = os.pidfd_open(sidecar)
+            pidfd = syscalls.pidfd_open(sidecar)
             await cluster.kill("n2")
             assert select.select([pidfd], [], [], 60)[0], "the sidecar outlived its daemon"
             os.close(pidfd)

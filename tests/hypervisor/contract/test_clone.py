@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from blixard import syscalls
 from blixard.hypervisor.contract.backend import Domain, DomainState, Nic
 from blixard.hypervisor.disks import copy as copying
 from blixard.model.errors import BlixardError, Code
@@ -274,7 +275,7 @@ def copy_method(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         def refuse(*_: object) -> int:
             raise OSError(18, "Invalid cross-device link")
 
-        monkeypatch.setattr(os, "copy_file_range", refuse)
+        monkeypatch.setattr(syscalls, "copy_file_range", refuse)
 
 
 @pytest.mark.usefixtures("copy_method")
@@ -331,7 +332,7 @@ async def test_full_disk_during_a_copy_is_reported_and_leaves_nothing(
             raise OSError(number, os.strerror(number))
         return os.pwrite(_to, os.pread(_from, count, _[0]), _[0])
 
-    monkeypatch.setattr(os, "copy_file_range", fills_up)
+    monkeypatch.setattr(syscalls, "copy_file_range", fills_up)
     error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert error.code is Code.RESOURCE_EXHAUSTED
     assert not Path(clone.directory).exists()

@@ -31,6 +31,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from blixard import syscalls
 from tests.support.programs.fork_server import Fork, ForkServer
 
 ROOT = Path(__file__).parents[3]
@@ -214,7 +215,7 @@ class DaemonProcess:
         """Return the first matching notification, or '' if the process exits or time runs out."""
         assert self._notifications is not None
         deadline = time.monotonic() + seconds
-        pidfd = os.pidfd_open(self.pid)
+        pidfd = syscalls.pidfd_open(self.pid)
         try:
             while (left := deadline - time.monotonic()) > 0:
                 ready, _, _ = select.select([self._notifications, pidfd], [], [], left)

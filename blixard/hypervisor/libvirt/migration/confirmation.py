@@ -17,6 +17,7 @@ import re
 import signal
 from pathlib import Path
 
+from blixard import syscalls
 from blixard.hypervisor.libvirt.domain import observe
 
 POLL_SECONDS = 0.003
@@ -44,7 +45,7 @@ async def kill_when_confirmed(name: str, uuid: str) -> bool:
         return False
     try:
         # Use a pidfd, because a PID could be reused by another process.
-        process = os.pidfd_open(pid)
+        process = syscalls.pidfd_open(pid)
     except OSError:
         return False
     try:
@@ -71,6 +72,6 @@ def _is_confirmed(status_file: Path) -> bool:
 
 def _kill(process: int) -> None:
     try:
-        signal.pidfd_send_signal(process, signal.SIGKILL)
+        syscalls.pidfd_send_signal(process, signal.SIGKILL)
     except ProcessLookupError:
         return  # libvirt has already ended the process

@@ -1,0 +1,74 @@
+"""Linux system calls that some builds of Python lack.
+
+A Python that was compiled for an old glibc, such as conda-forge's, omits these calls even if the
+host supports them. Each function uses the standard library if possible, and otherwise the host's
+libc. Both raise the same subclasses of OSError.
+
+The guard imports this module, which may therefore use only the standard library.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+import socket
+from functools import cache
+
+TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+
+_MFD_CLOEXEC = 1
+# glibc wraps these calls only since version 2.36. The numbers differ only on Alpha and MIPS.
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
+
+
+def memfd_create(name: str) -> int:
+    """Return the descriptor of a new file in memory. Child programs do not inherit the file."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    return _checked(_libc().memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that refers to the process, even after its PID has been reused."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _syscall(_SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, signal_number: int) -> None:
+    """Send a signal to the process that `pidfd` refers to."""
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, signal_number)
+    else:
+        _syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signal_number, 0, 0)
+
+
+def copy_file_range(source_fd: int, target_fd: int, count: int, offset: int) -> int:
+    """Copy up to `count` bytes at the same offset in both files. Return the number copied."""
+    if hasattr(os, "copy_file_range"):
+        return os.copy_file_range(source_fd, target_fd, count, offset, offset)
+    source = (source_fd, ctypes.byref(ctypes.c_int64(offset)))
+    target = (target_fd, ctypes.byref(ctypes.c_int64(offset)))
+    while True:
+        try:
+            return _checked(_libc().copy_file_range(*source, *target, ctypes.c_size_t(count), 0))
+        except InterruptedError:
+            continue
+
+
+@cache
+def _libc() -> ctypes.CDLL:
+    return ctypes.CDLL(None, use_errno=True)
+
+
+def _syscall(*arguments: int) -> int:
+    return _checked(_libc().syscall(*map(ctypes.c_long, arguments)))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return result
