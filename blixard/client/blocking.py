@@ -250,6 +250,7 @@ class Client:
     export_playbook = _blocking(AsyncClient.export_playbook)
     problems = _blocking(AsyncClient.problems)
     status = _blocking(AsyncClient.status)
+    support_archive = _blocking_stream(AsyncClient.support_archive)
     watch = _blocking_stream(AsyncClient.watch)
     health = _blocking(AsyncClient.health)
     nodes = _blocking(AsyncClient.nodes)

@@ -386,6 +386,8 @@ METHODS: tuple[Method, ...] = (
          needs_quorum=False),
     _row(_PROBLEM, r.GetNodeDiagnosticsRequest, r.NodeDiagnostics, "state.read", _LOCAL,
          waits=True, where=Routing.MEMBER, needs_quorum=False),
+    _row(_PROBLEM, r.ExportSupportArchiveRequest, r.SupportArchivePart, "state.read", kind=_STREAM,
+         waits=True, needs_quorum=False),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

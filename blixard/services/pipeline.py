@@ -53,6 +53,7 @@ from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.orphans import orphan_backing_images
 from blixard.services.problems.service import ProblemService
+from blixard.services.problems.support_archive import Route
 from blixard.services.registry import build_handlers, validate_request
 from blixard.services.sessions import Sessions
 from blixard.services.shutdown import ShutdownSignal
@@ -119,10 +120,20 @@ class Pipeline:
             lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
         )
         self._problems = ProblemService(readiness)
-        self._handlers = build_handlers(self.readiness, self.import_tracker, self._problems)
+        self._route: Route = self.unary
+        self._handlers = build_handlers(
+            self.readiness, self.import_tracker, self._problems, self._run_nested_call
+        )
         self._scoped_context = lru_cache(maxsize=SCOPES_MAX)(
             partial(ScopedNodeContext.for_tenants, node_ctx)
         )
+
+    def route_nested_calls(self, route: Route) -> None:
+        """Let the calls that a handler makes for its caller reach other nodes."""
+        self._route = route
+
+    async def _run_nested_call(self, call: Call) -> Value:
+        return await self._route(call)
 
     async def unary(self, call: Call) -> Value:
         """Run a call that has one reply."""

@@ -33,6 +33,7 @@ from blixard.services.playbook.service import PlaybookService
 from blixard.services.pools import rpcs as pools
 from blixard.services.problems import rpcs as problems
 from blixard.services.problems.service import ProblemService
+from blixard.services.problems.support_archive import Route, SupportArchiveService
 from blixard.services.replication import rpcs as replication
 from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
@@ -87,7 +88,10 @@ REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fie
 
 
 def build_handlers(
-    readiness: Callable[[], str], import_tracker: ImportTracker, problem_service: ProblemService
+    readiness: Callable[[], str],
+    import_tracker: ImportTracker,
+    problem_service: ProblemService,
+    route: Route,
 ) -> Mapping[str, Handler[Any]]:
     """Create one node's services, and return the handlers, indexed by method key."""
     services = {
@@ -99,6 +103,7 @@ def build_handlers(
         ClusterService: ClusterService(readiness),
         ProblemService: problem_service,
         PlaybookService: PlaybookService(),
+        SupportArchiveService: SupportArchiveService(route),
         WatchService: WatchService(),
         UsageService: UsageService(),
         UserDataService: UserDataService(),

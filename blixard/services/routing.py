@@ -77,6 +77,7 @@ class Router:
         self.observe = pipeline.observe
         self.readiness = pipeline.readiness
         self.metrics_text = pipeline.metrics_text
+        pipeline.route_nested_calls(self.unary)
 
     async def unary(self, call: Call) -> Value:
         """Run a single-reply call on the responsible node.

@@ -148,7 +148,9 @@ WITHOUT_A_MODULE = {
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method returns the same information": "FollowOperation ListVmImageCopies",
+    "another method returns the same information": (
+        "FollowOperation ListVmImageCopies GetNodeDiagnostics"
+    ),
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
@@ -158,7 +160,7 @@ WITHOUT_A_MODULE = {
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData "
-        "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook GetNodeDiagnostics"
+        "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook"
     ),
 }
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import io
 import json
 import tarfile
 import tomllib
@@ -20,7 +21,7 @@ from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.vm import Power, VmSpec
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.command import run_command
-from tests.support.programs.daemon import scratch_directory
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 pytestmark = [pytest.mark.programs, pytest.mark.slow, pytest.mark.smoke]
 
@@ -34,7 +35,17 @@ def save_archive(path: Path, **environment: str) -> dict[str, str]:
     result = run_command("support", str(path), **environment)
     assert result.returncode == 0, result
     assert path.stat().st_mode & 0o777 == 0o600
-    with tarfile.open(path) as tar:
+    return unpack(path.read_bytes())
+
+
+async def export_archive(node: DaemonProcess, token: str) -> dict[str, str]:
+    """Return the texts of the archive that the daemon packs."""
+    async with AsyncClient(node.https_endpoint, token=token, ca_file=node.ca_file) as client:
+        return unpack(b"".join([part.data async for part in client.support_archive()]))
+
+
+def unpack(content: bytes) -> dict[str, str]:
+    with tarfile.open(fileobj=io.BytesIO(content)) as tar:
         return {
             entry.name.partition("/")[2]: file.read().decode()
             for entry in tar
@@ -146,6 +157,12 @@ async def test_archive_describes_the_reachable_nodes_without_secrets(tmp_path: P
             summary = json.loads(files["summary.json"])
             assert (summary["nodes"], list(summary["missing"])) == (["a1", "n1"], ["nodes/n2"])
             assert "no_quorum" in files["problems.json"]
+
+            exported = await export_archive(n1, admin)
+            assert exported.keys() == files.keys()
+            assert not leaks(exported, secrets)
+            with pytest.raises(BlixardError, match="requires role admin"):
+                await export_archive(n1, operator)
 
 
 def test_archive_describes_the_host_if_its_daemon_is_down(tmp_path: Path) -> None:

@@ -407,7 +407,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
 
 
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
-    assert set(build_handlers(str, None, ProblemService(str))) == set(BY_KEY)  # type: ignore[arg-type]
+    assert set(build_handlers(str, None, ProblemService(str), None)) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
     # JoinCluster needs an enrolment token: see tests/daemon/joining/test_join.py.
     # CreateSignInLink needs the caller's token: see tests/daemon/access/test_sign_in.py.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tarfile
 from collections.abc import Iterator
 
 import pytest
@@ -34,6 +35,20 @@ def start_vm(cluster: WebCluster, name: str, node: str, copies: int = 0) -> None
     spec = VmSpec(name=name, image="tiny:1", memory_mib=64, protect=protect)
     cluster.client.create_vm(spec, power=Power.RUNNING, on_node=node)
     cluster.client.wait_vm(name, [WaitCondition.RUNNING])
+
+
+def test_only_administrators_download_the_support_archive(ui: Ui) -> None:
+    page = ui.open("/hosts", user="operator")
+    expect(page.get_by_role("button", name="Rebalance")).to_be_visible()
+    expect(page.get_by_role("button", name="Support archive")).to_have_count(0)
+
+    page = ui.open("/hosts")
+    with page.expect_download(timeout=120_000) as download:
+        press(page, "Support archive")
+    directory = download.value.suggested_filename.removesuffix(".tar.gz")
+    with tarfile.open(download.value.path()) as archive:
+        assert f"{directory}/nodes/n3/doctor.txt" in archive.getnames()
+    expect(page.get_by_text("Support archive downloaded")).to_be_visible()
 
 
 def test_drain_shows_its_plan_first_and_the_vms_return(ui: Ui, cluster: WebCluster) -> None:

@@ -45,6 +45,10 @@ class ClusterCalls(Calls):
         request = r.ExportPlaybookRequest(tenant=tenant, vms=tuple(vms), labels=dict(labels or {}))
         return await self._unary(request, r.ExportPlaybookReply)
 
+    def support_archive(self) -> AsyncGenerator[r.SupportArchivePart, None]:
+        """Stream the diagnostics of all reachable nodes as one archive. Works without quorum."""
+        return self._stream_items(r.ExportSupportArchiveRequest(), r.SupportArchivePart)
+
     async def nodes(self) -> r.ListNodesReply:
         """List the cluster's nodes."""
         return await self._unary(r.ListNodesRequest(), r.ListNodesReply)

@@ -71,3 +71,23 @@ class NodeDiagnostics(Value, frozen=True):
     files: dict[str, str] = {}
     errors: dict[str, str] = {}
     members: tuple[str, ...] = ()
+
+
+class ExportSupportArchiveRequest(Value, frozen=True):
+    """A dry run authorizes the caller and collects nothing."""
+
+    dry_run: bool = False
+
+
+class SupportArchivePart(Value, frozen=True):
+    """A part of a ``.tar.gz`` file. Only the last part has the fields other than `data`.
+
+    :param nodes: the nodes that answered.
+    :param warnings: the reason for each missing node or file.
+    """
+
+    data: bytes = b""
+    file_name: str = ""
+    sha256: str = ""
+    nodes: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()

@@ -12,3 +12,8 @@ export function saveFile(name, parts) {
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), REVOKE_DELAY_MS);
 }
+
+/** @param {string} base64 */
+export function decodeBytes(base64) {
+  return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
+}

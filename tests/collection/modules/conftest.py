@@ -89,6 +89,7 @@ _MODULES: dict[str, Task] = {
     "quota_info": lambda client, params, _check: _quota.info(client, params),
     "quota": _quota.ensure,
     "token_info": lambda client, params, _check: _token.info(client, params),
+    "support": _exports.save_support_archive,
     "token": partial(_token.ensure, no_log=True),
     "vm": _vm.ensure,
     "vm_adopt": _vm_import.adopt,

@@ -6,6 +6,7 @@ import base64
 import gzip
 import os
 import subprocess
+import tarfile
 from functools import partial
 from pathlib import Path
 
@@ -94,3 +95,22 @@ def test_cluster_backup_contains_the_state(task: Task, tmp_path: Path) -> None:
     assert not backup(force=False)["changed"]
     assert backup()["changed"]
     assert unpack(dest.read_bytes()).vm("a") is not None
+
+
+def test_support_archive_is_saved(task: Task, tmp_path: Path) -> None:
+    dest = tmp_path / "support.tar.gz"
+    save = partial(task, "support", dest=str(dest))
+    assert save(check=True)["changed"] and not dest.exists()
+    result = save()
+    assert result["changed"] and dest.stat().st_mode & 0o777 == 0o600
+    with tarfile.open(dest) as archive:
+        paths = {name.partition("/")[2] for name in archive.getnames()}
+    assert {"problems.json", "members.json", f"nodes/{result['nodes'][0]}/doctor.txt"} <= paths
+    assert not save(force=False)["changed"]
+
+
+def test_incomplete_support_archive_is_not_saved(api: ApiServer, tmp_path: Path) -> None:
+    api.script("ProblemService/ExportSupportArchive", lines({"data": "AAAA", "sha256": ""}))
+    result = result_of("support", fails=True, dest=str(tmp_path / "a"), endpoint=api.endpoint)
+    assert "incomplete" in result["msg"]
+    assert not list(tmp_path.iterdir())

@@ -37,7 +37,7 @@ TEARDOWN: Tasks = [
 ]
 NOT_IN_A_SITE = {
     "act on hosts": "bmc cluster cluster_backup ha image_replica member node vm_migrate",
-    "act on an incident": "deleted_vm old_disk operation operation_wait vm_recover",
+    "act on an incident": "deleted_vm old_disk operation operation_wait support vm_recover",
     "would keep the images and the pool from being deleted": "vm_retention",
     "need a source outside the cluster": "vm_adopt vm_import",
 }

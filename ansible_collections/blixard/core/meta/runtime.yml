@@ -37,6 +37,7 @@ action_groups:
     - blixard_quota_info
     - blixard_security_group
     - blixard_security_group_info
+    - blixard_support
     - blixard_token
     - blixard_token_info
     - blixard_vm
@@ -125,6 +126,8 @@ plugin_routing:
       redirect: blixard.core.blixard_security_group
     security_group_info:
       redirect: blixard.core.blixard_security_group_info
+    support:
+      redirect: blixard.core.blixard_support
     token:
       redirect: blixard.core.blixard_token
     token_info:
@@ -226,6 +229,8 @@ plugin_routing:
       redirect: blixard.core.blixard_security_group
     security_group_info:
       redirect: blixard.core.blixard_security_group_info
+    support:
+      redirect: blixard.core.blixard_support
     token:
       redirect: blixard.core.blixard_token
     token_info:

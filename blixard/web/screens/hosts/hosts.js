@@ -20,6 +20,7 @@ import { useUsage } from "../../store/usage.js";
 import { hostActions, RebalanceDialog } from "./dialogs.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, CpuMeter, HostState, hostState, MemoryMeter, StorageMeter, useMembers } from "./status.js";
+import { SupportArchiveButton } from "./support.js";
 
 /** @typedef {{node: Schema<"Node">, member?: Schema<"Member">, usage?: Schema<"Usage">}} HostRow */
 
@@ -107,7 +108,8 @@ export default function Hosts() {
   const isTenant = useIdentity().tenants.length > 0;
   const columns = COLUMNS.filter((column) => !isTenant || !USAGE_COLUMNS.includes(column.id));
   const witnesses = members.filter((member) => member.witness);
-  const actions = html`<${Button} icon="balance" needs="ClusterService/BalanceCluster" onClick=${() => openDialog(RebalanceDialog, {})}>
+  const actions = html`<${SupportArchiveButton} />
+  <${Button} icon="balance" needs="ClusterService/BalanceCluster" onClick=${() => openDialog(RebalanceDialog, {})}>
     Rebalance
   <//>`;
 

@@ -18,7 +18,7 @@ import {
 import { bytes, count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useLeaveGuard } from "../../lib/leave-guard.js";
-import { saveFile } from "../../lib/save-file.js";
+import { decodeBytes, saveFile } from "../../lib/save-file.js";
 import { diskOptions } from "./backup-dialogs.js";
 
 /** @typedef {Schema<"VmBackupFile">} BackupFile */
@@ -41,7 +41,7 @@ async function download(request, name, signal, onProgress) {
   let suffix = "";
   /** @param {ReplyOf<"VmService/ReadVmBackupFile">} item */
   const onItem = ({ file, data }) => {
-    const part = Uint8Array.from(atob(data), (character) => character.charCodeAt(0));
+    const part = decodeBytes(data);
     parts.push(part);
     received += part.length;
     if (file?.kind === "directory") suffix = ".tar";

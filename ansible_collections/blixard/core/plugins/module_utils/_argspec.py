@@ -102,6 +102,7 @@ QUOTA = _spec("blixard_quota")
 QUOTA_INFO = _spec("blixard_quota_info")
 SECURITY_GROUP = _spec("blixard_security_group")
 SECURITY_GROUP_INFO = _spec("blixard_security_group_info")
+SUPPORT = _spec("blixard_support")
 TOKEN = _spec(
     "blixard_token",
     mutually_exclusive=[("name", "session")],

@@ -332,6 +332,7 @@ MODULES = {
         'allowed_addresses': {'type': 'list', 'elements': 'str'},
     },
     'blixard_security_group_info': {'name': {'type': 'str'}, 'tenant': {'type': 'str'}},
+    'blixard_support': {'dest': {'type': 'path', 'required': True}, 'force': {'type': 'bool', 'default': True}},
     'blixard_token': {
         'name': {'type': 'str'},
         'session': {'type': 'str'},

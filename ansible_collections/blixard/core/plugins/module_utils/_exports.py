@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Downloads cluster state backups, VM archives, images and the files in VM backups to local files."""
+"""Downloads cluster state backups, support archives, VM archives, images and the files in VM backups to local files."""
 
 from __future__ import annotations
 
@@ -46,6 +46,26 @@ def back_up_state(client: Client, params: dict, check_mode: bool) -> dict:
         with atomic_write(dest) as target:
             target.write(content)
     return _result(dest, before, after, check_mode)
+
+
+def save_support_archive(client: Client, params: dict, check_mode: bool) -> dict:
+    """Write the diagnostics of all reachable nodes to `dest`."""
+    dest = params["dest"]
+    before = _describe_file(dest)
+    if before and not params["force"]:
+        return _result(dest, before, before, check_mode)
+    method = "ProblemService/ExportSupportArchive"
+    if check_mode:
+        client.stream_last(method, {"dry_run": True})
+        planned = diff(dest, before, {"content": "new support archive"})
+        return {"changed": True, "dest": dest, "diff": planned, "msg": f"{dest} would be written"}
+    with atomic_write(dest) as target:
+        parts = client.stream(method, {}, list, IDLE_TIMEOUT_SECONDS)
+        content = b"".join(map(_data, parts))
+        after = {"size": len(content), "sha256": hashlib.sha256(content).hexdigest()}
+        _verify(after["sha256"], parts[-1]["sha256"] if parts else "", "the archive")
+        target.write(content)
+    return dict(_result(dest, before, after, check_mode), nodes=parts[-1]["nodes"], warnings=parts[-1]["warnings"])
 
 
 def export_image(client: Client, params: dict, check_mode: bool) -> dict:
