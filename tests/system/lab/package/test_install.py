@@ -35,6 +35,11 @@ def test_bootstrap_on_debian_12_and_13(release: Path, package: Path) -> None:
             assert hosts.run(host, "dpkg --verify blixard; ls /opt") == ""
         assert hosts.play("bootstrap", blixard_deb=package) == 0
 
+        hosts.run("node1", "blixard support /tmp/support.tar.gz")
+        extract = "tar -xOf /tmp/support.tar.gz --wildcards"
+        assert "libvirt" in hosts.run("node1", f"{extract} '*nodes/node2/doctor.txt'")
+        assert "blixardd" in hosts.run("node1", f"{extract} '*nodes/node2/journal-*'")
+
         hosts.lab.mirror_guest_packages("node1")
         results = hosts.verify()
         assert [row for row in results if row["status"] == "fail"] == []
