@@ -359,6 +359,45 @@ releases:
       name: blixard_vm_retention
       namespace: ''
     release_date: '2026-12-31'
+  0.15.0:
+    changes:
+      minor_changes:
+      - The playbook and role ``blixard.core.verify`` test the hosts, networks, pools
+        and backup stores of a cluster with temporary guests.
+      - blixard_support - new module that saves the diagnostics of all reachable nodes
+        to an archive.
+      - node and relay roles - ``blixard_deb`` installs and upgrades Blixard from
+        its Debian package, and takes over an installation from a wheel. Hosts then
+        need no Python package index.
+      - node and relay roles - open the ports in ufw if it is enabled, or with ``blixard_firewall=ufw``.
+      - node role - ask libvirt for QEMU's group, and restart ``virtqemud`` on a host
+        that runs it instead of ``libvirtd``.
+      - rolling_upgrade playbook - also upgrade the hosts in the group ``blixard_relay``,
+        one at a time.
+      release_summary: Installation from the Debian package, the verify playbook and
+        support archives.
+    fragments:
+    - 0.15.0.yml
+    - debian-package.yml
+    - other-distributions.yml
+    - support.yml
+    - verify.yml
+    modules:
+    - description: Save the diagnostics of a Blixard cluster to an archive
+      name: blixard_support
+      namespace: ''
+    plugins:
+      filter:
+      - description: List the reasons against resetting a host
+        name: verify_fencing_obstacles
+        namespace: null
+      - description: Plan the checks of a cluster
+        name: verify_plan
+        namespace: null
+      - description: Judge the observations of the checks
+        name: verify_report
+        namespace: null
+    release_date: '2026-12-31'
   0.2.0:
     changes:
       minor_changes:

@@ -19,7 +19,7 @@ argument_specs:
           - A relative path is searched next to the playbook, then in the current directory.
         type: str
         default: ""
-        version_added: 0.14.0
+        version_added: 0.15.0
       blixard_wheel:
         description:
           - Path of Blixard's wheel on the controller, as built by C(pip wheel --no-deps .).

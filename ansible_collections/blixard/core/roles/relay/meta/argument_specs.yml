@@ -19,7 +19,7 @@ argument_specs:
           - Either this variable or O(blixard_wheel) is required. If both are set, the package is used.
         type: str
         default: ""
-        version_added: 0.14.0
+        version_added: 0.15.0
       blixard_wheel:
         description: Path of Blixard's wheel on the controller, as built by C(pip wheel --no-deps .).
         type: path

@@ -1,3 +1,0 @@
----
-minor_changes:
-  - blixard_support - new module that saves the diagnostics of all reachable nodes to an archive.
