@@ -196,6 +196,21 @@ async def test_labels_and_groups_match_only_within_the_tenant(node: InProcessNod
     assert selected["acme", "web"] == ()
 
 
+@pytest.mark.parametrize("direction", ["ingress", "egress"])
+async def test_an_older_client_cannot_widen_a_rule_by_dropping_its_group(
+    empty: InProcessNode, direction: str
+) -> None:
+    async def set_rules(*rules: SecurityRule) -> Any:
+        return await put(empty, "db", "", **{direction: rules})
+
+    ping = SecurityRule(protocol="icmp")
+    for accepted in (ping, FROM_WEB, replace(SSH, description="Open to all")):
+        await set_rules(replace(SSH, group="web"), replace(ping, description="Monitoring"))
+        for widened in (SSH, replace(SSH, ports="2222")):
+            await refused(set_rules(widened, ping), Code.FAILED_PRECONDITION, f"spec.{direction}")
+        assert (await set_rules(accepted)).changed
+
+
 async def test_allowed_addresses_are_assigned_last(node: InProcessNode) -> None:
     await put_network(node, subnet="10.20.0.0/29")
     await put(node, allowed_addresses=("10.20.0.4/30", "10.20.0.2", "0.0.0.0/0"))
