@@ -97,6 +97,7 @@ def test_volumes_are_listed_by_their_vm(task: Task) -> None:
     task("volume", name="spare", size=1)
     assert [volume["name"] for volume in task("volume_info", vm="a")["volumes"]] == ["its"]
     assert [volume["name"] for volume in task("volume_info", name="spare")["volumes"]] == ["spare"]
+    task("volume", name="spare", state="absent")
 
 
 def test_protect_is_idempotent_and_reports_why_there_is_no_replica(task: Task) -> None:
