@@ -55,6 +55,7 @@ from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, detached_volumes, generation_id, permits
 from blixard.state.vm.handover import with_old_disk_marked
+from blixard.state.vm.snapshots import with_later_volumes
 
 RuleResult = tuple[ClusterState, str]
 
@@ -235,8 +236,13 @@ def record_after_failover(
     message = (
         "taking over the shared disks" if is_shared else "promoting the replica to the VM's disk"
     )
-    # A snapshot includes all of the VM's volumes, so it is unusable if any volume is left behind.
-    keeps_snapshots = is_shared and spec.disks == vm.spec.disks
+    # The snapshots are unusable if a volume that any of them includes is left behind.
+    left_behind = {disk.volume for disk in vm.spec.disks if disk not in spec.disks}
+    keeps_snapshots = is_shared and all(
+        left_behind.issubset(vm.snapshot_scope(snapshot.name).later_volumes)
+        for snapshot in vm.kept_snapshots
+    )
+    scopes = with_later_volumes(vm, replace(vm, spec=spec)).snapshot_scopes
     return replace(
         # Drop any replica on the old node. Such a replica exists only if the VM had failed over to
         # that node earlier, and the node never finished promoting the replica.
@@ -268,7 +274,7 @@ def record_after_failover(
         reboot_revision=UNSET,
         action=UNSET,
         snapshots=vm.snapshots if keeps_snapshots else UNSET,
-        snapshot_scopes=vm.snapshot_scopes if keeps_snapshots else UNSET,
+        snapshot_scopes=scopes if keeps_snapshots else UNSET,
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,

@@ -11,9 +11,11 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError
 from blixard.model.hardware import DiskBus
 from blixard.model.replicated import commands as c
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, SnapshotState, VmSpec
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
+from blixard.state.failover import record_after_failover
 from blixard.state.vm.snapshots import volume_change_blocker
 from tests.scheduler.exclusions.features import attach, take_snapshot
 from tests.scheduler.exclusions.scenario import NAME, Scenario
@@ -73,3 +75,14 @@ def test_a_sata_guest_does_not_resume_without_its_later_volume(s: Scenario) -> N
     with pytest.raises(BlixardError, match="cannot be hot-plugged"):
         s.commit(revert)
     s.commit(replace(revert, power=Power.STOPPED))
+
+
+@pytest.mark.parametrize(("shared", "kept"), [(("data",), ["before"]), ((), [])])
+def test_a_failover_keeps_snapshots_that_lack_the_lost_volume(
+    s: Scenario, shared: tuple[str, ...], kept: list[str]
+) -> None:
+    s.move("shared")
+    source = StandbyRecord(node="n2", volumes=shared)
+    after = record_after_failover(s.state, s.vm, source, Power.STOPPED)
+    assert [snapshot.name for snapshot in after.kept_snapshots] == kept
+    assert after.snapshot_scopes is UNSET
