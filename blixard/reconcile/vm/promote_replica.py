@@ -13,12 +13,14 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL, ReportVm
+from blixard.model.replicated.deleted_vms import purge_command
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
 from blixard.reconcile.vm.takeover import take_over
 from blixard.replication import unverified
+from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.promotion import PromotionProgress
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import old_files_blocker
@@ -70,9 +72,13 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
                 copy_at_ms = await _promote_with_progress(ports, record)
             note = await in_thread(partial(unverified.read, ports.files(record.uuid)))
     except BlixardError as error:
-        if not record.deleting:
+        # Continuing would lose files that the retention must keep, unless the replica is damaged.
+        retains = record.retention_seconds and not isinstance(error, ReplicaDamagedError)
+        if retains or not record.deleting:
             action = "take the VM over" if record.location.is_shared else "promote the VM's replica"
             why = f"failed to {action}: {error.message}"
+            if retains:
+                why += f". To delete the VM permanently instead, run {purge_command(record)}"
             raise BlixardError(error.code, why) from error
     await report_damage(ports, record, ())  # the damaged disks stayed on the old node
     await ports.propose(

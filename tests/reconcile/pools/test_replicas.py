@@ -8,9 +8,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.deleted_vms import PurgeDeletedVm, SetVmRetention
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.standby import Protect
+from blixard.model.vm_recovery import RecoverVm
 from blixard.reconcile.pools.paths import root_of
 from blixard.scheduler.replication.failover import plan_failover
 from tests.reconcile.pools.test_hosts import fail_over, hosts, request_pool, root_file, wait_moved
@@ -94,3 +97,32 @@ async def test_a_replica_in_a_lost_pool_is_not_used_and_is_replaced(
     await hosts["n1"].start()
     await hosts.until(lambda: hosts.state.vms[uuid].has_copy)
     assert list(hosts[node].layout.replicas.glob("*/disk-*"))
+
+
+@pytest.mark.parametrize("purges", [False, True])
+async def test_a_deletion_with_retention_waits_for_the_promotion(
+    hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, purges: bool
+) -> None:
+    async def fail(*args: object, **kwargs: object) -> None:
+        raise BlixardError(Code.UNAVAILABLE, "the pool does not respond")
+
+    def is_waiting_or_gone() -> bool:
+        vm = hosts.state.vms.get(uuid)
+        return vm is None or "blixard vm purge" in vm.report.message
+
+    uuid, node = await replicated_vm(hosts, tmp_path)
+    await hosts["n1"].stop()
+    hosts.commit(SetVmRetention(seconds=3600))
+    hosts.commit(c.NoteSilence(node="n1", silent=True), node)
+    with monkeypatch.context() as patch:
+        patch.setattr("blixard.replication.store.ReplicaStore.promote", fail)
+        revision = hosts.state.vms[uuid].revision
+        hosts.commit(RecoverVm(uuid=uuid, expect_revision=revision, node=node, host_is_off=True))
+        disk = root_file(hosts, uuid)
+        hosts.commit(c.DeleteVm(uuid=uuid, stop_force=True, stop_timeout_seconds=0))
+        await hosts.until(is_waiting_or_gone)
+        if purges:
+            hosts.commit(PurgeDeletedVm(uuid=uuid, expect_revision=hosts.state.vms[uuid].revision))
+            await hosts.until(lambda: uuid not in hosts.state.vms)
+    await hosts.until(lambda: uuid not in hosts.state.vms)
+    assert (uuid in hosts.state.deleted_vms) == disk.exists() == (not purges)
