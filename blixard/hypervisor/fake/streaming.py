@@ -38,6 +38,9 @@ class FakeStreaming(FakeDomains):
 
     async def fail_disk_read(self, uuid: str, reason: str = DISK_ERROR_REASON) -> None:
         """Pause the guest as if a request to its disk had failed. For simulation."""
+        await self._serial.run(uuid, self._fail_disk_read(uuid, reason))
+
+    async def _fail_disk_read(self, uuid: str, reason: str) -> None:
         record = self._require_record(uuid)
         await self._save(replace(record, state=DomainState.PAUSED, reason=reason))
 

@@ -118,7 +118,11 @@ async def test_guest_on_a_full_disk_resumes_or_is_recovered(hosts: Hosts) -> Non
     await hosts.until_faults("node2", health_loop.DISK_FULL)
     hosts.full.clear()
     await hosts.until_running("web1", "node2")
-    await hosts.until_faults("node2")
+    # The node withdraws the guest's disk error later than its own fault. A withdrawal that arrived
+    # after the next pause would briefly make the VM look healthy.
+    runtime = hosts.daemons["node1"].runtime
+    assert runtime is not None
+    await until(lambda: "node2" not in runtime.node_ctx.state.health, "node2 reports no error")
 
     await hosts.fill_disk()
     with pytest.raises(BlixardError, match="run 'blixard vm recover web1'"):
