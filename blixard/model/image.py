@@ -95,8 +95,8 @@ class Image(Value, frozen=True):
     `size_bytes` is the file size, and `virtual_size_bytes` is the disk size that a guest sees.
     `holders` are the nodes with a verified replica, and `damaged_on` are the holders whose replica
     was later found damaged or missing. `used_by` is the number of VMs that are based on the image
-    or have it in a CD-ROM drive. `placing` specifies which nodes should store it. `is_iso` is true
-    for the image of a CD or DVD.
+    or have it in a CD-ROM drive, including retained deleted VMs. `placing` specifies which nodes
+    should store it. `is_iso` is true for the image of a CD or DVD.
     """
 
     name: str = ""

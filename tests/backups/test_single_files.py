@@ -136,6 +136,21 @@ async def test_a_root_disk_is_read_through_its_image(node: InProcessNode, tmp_pa
     assert [file.name for file in efi.files] == ["Boot File.cfg"]
 
 
+async def test_a_root_disk_without_an_image_is_read(node: InProcessNode, tmp_path: Path) -> None:
+    await node.apply("web2", disk_mib=8, boot_order=("network",))
+    await node.wait("web2", WaitCondition.DEFINED)
+    data = b"first" + bytes(MIB) + b"last"
+    system = ext4(tmp_path, {"file": data.replace(b"\0", b"#")}).read_bytes()
+    for start in range(0, len(system), BLOCK):
+        # The skipped blocks belong to the file, and must be read from the empty base as zeros.
+        if (block := system[start : start + BLOCK]).strip(b"#"):
+            content.write(disk(node, "web2"), start, block)
+    await back_up(node, "web2")
+    restored = await read(node, "/file", name="web2", disk="")
+    assert bytes(BLOCK) in restored
+    assert restored.replace(b"#", b"\0") == data
+
+
 @pytest.mark.parametrize(
     "options",
     [

@@ -240,7 +240,11 @@ def _count_image_users(record: ImageRecord, state: ClusterState) -> int:
 
     If another image has the same content, the VMs that use only the other image are not counted.
     """
-    users = state.vms_using_image(record.sha256)
+    retained = (deleted.vm for deleted in state.deleted_vms.values() if not deleted.purging)
+    users = [
+        *state.vms_using_image(record.sha256),
+        *(vm for vm in retained if any(sha256 == record.sha256 for _, sha256 in vm.images)),
+    ]
     if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
         named = (f"{record.name}:{record.version}", record.sha256)
         return sum(named in user.images for user in users)

@@ -189,6 +189,8 @@ class Tracker:
 
     def _update_images(self, old: ClusterState) -> Iterator[None]:
         state, contents = self._state, self._references.changed_contents
+        for uuid in changed_keys(old.deleted_vms, state.deleted_vms):
+            self._references.replace_deleted(old.deleted_vms.get(uuid), state.deleted_vms.get(uuid))
         for key in changed_keys(old.images, state.images):
             # Images with the same content share their replicas, so the rows of all those images are
             # rebuilt.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
@@ -39,6 +40,13 @@ class VmReferences:
         if new is not None:
             self._count(new, new_images, 1)
 
+    def replace_deleted(self, old: DeletedVmRecord | None, new: DeletedVmRecord | None) -> None:
+        """Account for a change of one deleted VM, which holds its images until it is purged."""
+        for deleted, step in ((old, -1), (new, 1)):
+            if deleted is not None and not deleted.purging:
+                self.changed_contents.update(sha256 for _, sha256 in deleted.vm.images)
+                self._count_images(deleted.vm.images, step)
+
     def clear_changes(self) -> None:
         """Forget which nodes, images and volumes were affected."""
         for changed in (self.changed_nodes, self.changed_contents, self.changed_volumes):
@@ -65,6 +73,9 @@ class VmReferences:
         self.vms_by_node[vm.node] += step
         self.changed_nodes.add(vm.node)
         self.changed_volumes.update(held_volumes(vm))
+        self._count_images(images, step)
+
+    def _count_images(self, images: tuple[tuple[str, str], ...], step: int) -> None:
         self._vms_by_images[images] += step
         if not self._vms_by_images[images]:
             del self._vms_by_images[images]

@@ -82,7 +82,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
     if vm.clone_of is UNSET and not vm.was_undeleted:  # Otherwise a disk determines the node.
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
-    if vm.report.power_generation or vm.deleting:
+    if (vm.report.power_generation and not vm.was_undeleted) or vm.deleting:
         raise Refused(Code.INVALID_ARGUMENT, "a new VM must be in its initial state")
     if command.level >= macs.UNIQUE_LEVEL:
         macs.check_unique(state.macs, vm.uuid, (), vm.spec.nics)

@@ -100,8 +100,8 @@ def _at_rest(vm: VmRecord) -> VmRecord:
         revision=vm.revision + 1,
         config_revision=vm.config_revision + 1,
         power=Power.STOPPED,
-        power_generation=0,
-        report=VmReport(),
+        # A power generation must not repeat: a snapshot can hold the mark of a failed revert.
+        report=VmReport(power_generation=vm.power_generation),
         snapshots=retained_snapshots(vm) or UNSET,
         snapshot_scopes=vm.snapshot_scopes if retained_snapshots(vm) else UNSET,
         disk_damage=tuple(damage for damage in vm.disk_damage or () if not damage.volume) or UNSET,

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from blixard.daemon.telemetry.gauges import update_state_gauges
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model import requests as r
 from blixard.model.cluster import Role
@@ -19,9 +20,15 @@ from blixard.model.replicated.deleted_vms import PurgeDeletedVm, SetVmRetention
 from blixard.model.requests import policies as g
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmState, WaitCondition
+from blixard.observability.metrics import Metrics
+from blixard.services.views import records as views
+from blixard.services.watch.tracker import Tracker
 from blixard.state import codec
 from blixard.state.images.replicas import drop_blocker, is_used_on
+from tests.observability.test_metrics import key, scrape
+from tests.services.vm.test_installation import install
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm import backups
 from tests.support.vm.deleted import create_deleted_vms, delete_and_retain
 
 LAB: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("lab",)}
@@ -37,6 +44,14 @@ async def undelete(node: InProcessNode, **fields: Any) -> tuple[str, ...]:
 
 async def purge(node: InProcessNode) -> None:
     assert not (await node.call(PURGE, r.PurgeDeletedVmRequest(name="web1"))).pending
+
+
+async def take_snapshot(node: InProcessNode, name: str) -> None:
+    await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", name))
+    await node.call(
+        "VmService/WaitVmSnapshot",
+        r.WaitVmSnapshotRequest(name="web1", snapshot=name, timeout_seconds=60),
+    )
 
 
 async def refusal(call: Awaitable[object]) -> BlixardError:
@@ -61,11 +76,7 @@ async def test_retention_is_off_by_default(node: InProcessNode) -> None:
 @pytest.mark.parametrize("disks", [(), (DiskSpec("data", 2),)])
 async def test_vm_returns_after_a_restart(node: InProcessNode, disks: tuple[DiskSpec, ...]) -> None:
     await node.apply(image="tiny", disks=disks, user_data="#!/bin/sh\n", state=DesiredState.STARTED)
-    await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", "s1"))
-    await node.call(
-        "VmService/WaitVmSnapshot",
-        r.WaitVmSnapshotRequest(name="web1", snapshot="s1", timeout_seconds=60),
-    )
+    await take_snapshot(node, "s1")
     old = await delete_and_retain(node, "web1")
     assert await node.backend.observe(old.uuid) is None
     assert node.state.secret_keys()
@@ -233,3 +244,58 @@ async def test_policies_apply(node: InProcessNode, forbidden: str, method: str, 
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="rule", text=text))
     error = await refusal(node.call(method, body, role=Role.OPERATOR))
     assert error.reason == Reason.POLICY_FORBIDS
+
+
+async def test_vm_without_an_image_is_retained_and_measured(empty: InProcessNode) -> None:
+    def gauges() -> list[float]:
+        metrics = Metrics(version="1", node="n1")
+        update_state_gauges(metrics, empty.state, applied_index=1, local_node="n1")
+        return [scrape(metrics)[key(f"blixard_cluster_deleted_{n}")] for n in ("vms", "vm_bytes")]
+
+    await install(empty)
+    saved = backups.disks(empty)
+    vm = await delete_and_retain(empty, "web1")
+    count, size_bytes = gauges()
+    assert count == 1
+    assert size_bytes == empty.state.deleted_vms[vm.uuid].size_bytes > 0
+    await undelete(empty)
+    await empty.apply(state=DesiredState.STARTED)
+    await empty.wait("web1", WaitCondition.RUNNING)
+    assert backups.disks(empty) == saved
+    assert gauges() == [0, 0]
+
+
+async def test_revert_ends_although_the_snapshot_has_an_old_mark(node: InProcessNode) -> None:
+    async def revert(snapshot: str) -> None:
+        vm = node.vm("web1")
+        await node.propose(
+            c.RevertVm(uuid=vm.uuid, expect_revision=vm.revision, snapshot=snapshot, power=vm.power)
+        )
+        await node.until(lambda: node.vm("web1").settled)
+
+    await node.apply(image="tiny")
+    await take_snapshot(node, "s1")
+    error = BlixardError(Code.FAILED_PRECONDITION, "injected")
+    node.backend.faults.failure = lambda call, uuid: error if call == "snapshot_revert" else None
+    await revert("s1")  # The failure leaves the request's mark in the definition.
+    node.backend.faults.failure = lambda call, uuid: None
+    await take_snapshot(node, "s2")
+    await delete_and_retain(node, "web1")
+    await undelete(node)
+    await revert("s2")
+    assert node.vm("web1").kept_snapshots[-1].code is None
+
+
+async def test_image_counts_as_used_until_the_purge(node: InProcessNode) -> None:
+    tracker = Tracker([r.WatchKind.IMAGES])
+
+    def check(used_by: int) -> None:
+        image = views.image(node.state.images["tiny:1"], node.state)
+        assert image.used_by == used_by
+        *_, snapshot = tracker.update(node.state, 1, "n1")
+        assert snapshot.rows[r.WatchKind.IMAGES]["tiny:1"] == image
+
+    await create_deleted_vms(node, "web1")
+    check(1)
+    await purge(node)
+    check(0)
