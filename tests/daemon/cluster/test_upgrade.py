@@ -180,7 +180,10 @@ async def all_resources(client: AsyncClient) -> tuple[object, ...]:
     """Return the cluster's resources. Those of earlier versions belong to the default tenant."""
     return (
         [without_new_fields(vm) for vm in await client.list_vms()],
-        [replace(image, tenant=image.tenant or DEFAULT) for image in await client.images()],
+        [
+            replace(image, tenant=image.tenant or DEFAULT, revision=0)
+            for image in await client.images()
+        ],
         await client.tokens(),
         [replace(volume, tenant=volume.tenant or DEFAULT) for volume in await client.volumes()],
     )
