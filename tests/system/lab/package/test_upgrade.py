@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from itertools import pairwise
 from pathlib import Path
@@ -17,6 +18,7 @@ from tests.system.lab.package.hosts import BIN, Hosts, lab_hosts
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 NODES = ("node1", "node2", "node3")
+BOOT_ID = r"boot: *\S+"
 
 
 @pytest.fixture(scope="module")
@@ -64,6 +66,15 @@ def test_rolling_upgrade_under_running_guests(
         wait_until(is_armed, "the guard protects the highly available guest")
         hosts.install_collection(release)
         assert_all_run_from(hosts, "/opt/blixard/0.13.0")
+
+        hosts.play("rolling_upgrade", "--limit", "node3", blixard_deb=package)
+        assert hosts.services("node3")["blixardd"] == "/usr/lib/blixard"
+        assert hosts.services("node2")["blixardd"] == "/opt/blixard/0.13.0"
+        hosts.run("node3", "blixard vm migrate node2 --to node3")
+        hosts.run("node2", "blixard vm migrate node2 --to node2")
+        migrated = hosts.guests("node2")
+        assert re.findall(BOOT_ID, migrated) == re.findall(BOOT_ID, guests[1]) != []
+        guests[1] = migrated
 
         hosts.play("rolling_upgrade", blixard_deb=package)
         assert_all_run_from(hosts, "/usr/lib/blixard")
