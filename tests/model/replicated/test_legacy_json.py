@@ -43,6 +43,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.CreateVolumeRequest: {"tenant", "pool", "deletion_protection"},
     r.ListSecurityGroupsRequest: set[str](),
     r.SetSecurityGroupRequest: {"expect_revision"},
+    r.ExportPlaybookRequest: set[str](),
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
