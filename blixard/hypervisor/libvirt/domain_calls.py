@@ -92,6 +92,7 @@ class DomainCalls:
             await self.client.guest_pool.call(f"update domain {domain.uuid}", call)
 
         await self.client.serial.run(domain.uuid, update_locked())
+        self.monitor.expect_address_change(domain.uuid)
 
     async def rename(self, uuid: str, name: str) -> None:
         call = partial(names.rename, name=check_name(name))

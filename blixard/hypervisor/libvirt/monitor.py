@@ -119,6 +119,10 @@ class DomainMonitor:
         self._managed_uuids.discard(uuid)
         self._addresses.forget(uuid)
 
+    def expect_address_change(self, uuid: str) -> None:
+        """Ask the guest's agent for its addresses sooner than usual."""
+        self._agent_watch.expect_change(uuid)
+
     def watch_addresses(self, domain: Domain) -> None:
         """Start watching the domain's addresses.
 

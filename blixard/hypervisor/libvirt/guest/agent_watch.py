@@ -80,6 +80,12 @@ class AgentWatch:
         if (watcher := self._watchers.get(uuid)) is not None:
             watcher.wakeup.set()
 
+    def expect_change(self, uuid: str) -> None:
+        """Poll the guest as often as after a boot, because its interfaces may have changed."""
+        if (watcher := self._watchers.get(uuid)) is not None:
+            watcher.extra_polls = list(INITIAL_POLL_SECONDS)
+            watcher.wakeup.set()
+
     def wake_all(self) -> None:
         """Wake all watchers because events may have been missed."""
         for watcher in self._watchers.values():
@@ -112,6 +118,8 @@ class AgentWatch:
                 poll_seconds = (
                     INITIAL_POLL_SECONDS[polls_without_address] if waiting else REFRESH_SECONDS
                 )
+            if watcher.extra_polls:
+                poll_seconds, min_interval = watcher.extra_polls.pop(0), POLL_SECONDS_MIN
             polls_without_address = (
                 polls_without_address + 1 if state.connected and not state.addresses else 0
             )
@@ -146,4 +154,5 @@ class _Watcher:
     def __init__(self) -> None:
         self.state = NO_AGENT
         self.wakeup = asyncio.Event()
+        self.extra_polls: list[float] = []
         self.task: asyncio.Task[None] | None = None

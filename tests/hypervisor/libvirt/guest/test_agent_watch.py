@@ -90,6 +90,21 @@ async def test_a_new_address_is_found_without_an_event(guest: Guest, watch: Agen
         assert watch.state(UUID, active=True).addresses == (address,)
 
 
+async def test_an_expected_address_is_found_before_the_next_refresh(
+    guest: Guest, watch: AgentWatch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(agent_watch, "REFRESH_SECONDS", 10 * SECONDS)
+    guest.connected, guest.addresses = True, ("192.0.2.1",)
+    watch.state(UUID, active=True)
+    await wait_for_change(guest)
+    guest.asked.clear()
+    watch.expect_change(UUID)
+    await guest.asked.wait()
+    guest.addresses = ("192.0.2.2",)  # The lease arrives after the first poll.
+    await wait_for_change(guest)
+    assert watch.state(UUID, active=True).addresses == guest.addresses
+
+
 async def test_hung_agent_does_not_block_callers(guest: Guest, watch: AgentWatch) -> None:
     guest.connected, guest.hold = True, asyncio.Event()
     watch.state(UUID, active=True)
