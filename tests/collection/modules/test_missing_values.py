@@ -60,6 +60,16 @@ HARMLESS = {
     "VMS": "selector",
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
+SAFE_DEFAULTS = (
+    "agent all_vms at_once balance can_miss cipher_suite concurrency copies data_lost deadline "
+    "direction disk_only every exec_timeout fail_fast format full host_address host_is_off include "
+    "include_inactive include_witness insecure keep_identity leader limit live moves network "
+    "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
+    "replace retries return_vms running start state timeout transport unmovable verify version "
+    "wait wait_for_move wait_timeout"
+)
+"""The names of the options whose default neither grants access nor destroys data."""
+
 REFUSED = {
     "DELETED_VM": "uuid",
     "NETWORK": "tenant vlan",
@@ -81,6 +91,13 @@ def optional_paths(spec: Mapping[str, Any], parent: str = "") -> Iterator[str]:
         yield from optional_paths(option.get("options", {}), f"{parent}{name}.")
 
 
+def defaults(spec: Mapping[str, Any], parent: str = "") -> Iterator[tuple[str, object]]:
+    for name, option in spec.items():
+        if "default" in option:
+            yield parent + name, option["default"]
+        yield from defaults(option.get("options", {}), f"{parent}{name}.")
+
+
 def arguments_with(spec: Mapping[str, Any], path: str, value: object) -> dict[str, Any]:
     name, _, rest = path.partition(".")
     option = spec[name]
@@ -98,6 +115,18 @@ def test_every_optional_option_is_classified(module: str) -> None:
     assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
         "add a new option to WIDENING_OPTIONS or to HARMLESS"
     )
+
+
+@pytest.mark.parametrize("module", SPECS)
+def test_every_default_is_classified(module: str) -> None:
+    """An empty string, which templates often produce, selects the option's default."""
+    classified = {*WIDENING_OPTIONS.get(module, ()), *_argspec.CONNECTION_ENV}
+    names = {
+        path.rpartition(".")[2]
+        for path, default in defaults(SPECS[module]["argument_spec"])
+        if path not in classified and (path, default) != ("force", False)
+    }
+    assert names <= set(SAFE_DEFAULTS.split()), "add it to WIDENING_OPTIONS or to SAFE_DEFAULTS"
 
 
 @pytest.mark.parametrize("module", WIDENING_OPTIONS)

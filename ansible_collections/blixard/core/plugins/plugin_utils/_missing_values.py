@@ -43,11 +43,14 @@ def _below(parent: str, options: Mapping[str, Widening]) -> dict[str, Widening]:
 _TENANT = _warn("the task is not restricted to a tenant", "tenant")
 _ANY_NODE = _warn("the cluster may choose any node", "node")
 _SOURCE_NETWORKS = _warn("the new VM may join the networks of the original", "networks")
+_OVERWRITES = _warn("an existing file is overwritten", "force")
 _VM = {
     **_TENANT,
     **_refuse("the traffic of a new VM is not filtered", "security_groups"),
     **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
     **_warn("a new VM has no placement rules", "placement"),
+    **_below("placement", _warn("the VM has no such rule", "apart", "together", "node_labels")),
+    **_warn("the guest may write to the volume", "disks.read_only"),
     **_warn("a new VM can be deleted", "deletion_protection"),
 }
 _RULE = {
@@ -67,14 +70,25 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("a restore uses the newest backup, and a verification reads all backups", "backup"),
         **_warn("a restore targets the original VM", "new_name"),
         **_warn("a restored VM has the labels of the original, which rules may select", "new_labels", "drop_labels"),
+        **_warn("a restored VM has the user data of the original", "without_user_data"),
     },
     "BACKUP_INFO": _filters("name", "tenant"),
-    "BACKUP_SCHEDULE": {**_TENANT, **_warn("a new schedule keeps all backups", "keep")},
+    "BACKUP_SCHEDULE": {
+        **_TENANT,
+        **_warn("a new schedule keeps all backups", "keep"),
+        **_below("keep", _warn("only the other rules apply", "last", "daily", "weekly", "monthly")),
+    },
     "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
-    "DELETED_VM": {**_TENANT, **_refuse("the task acts on any deleted VM that has the name", "uuid")},
+    "CLUSTER_BACKUP": _OVERWRITES,
+    "DELETED_VM": {
+        **_TENANT,
+        **_refuse("the task acts on any deleted VM that has the name", "uuid"),
+        **_warn("an undeleted VM joins its former networks", "without_nics"),
+    },
     "DELETED_VM_INFO": _filters("name", "node", "tenant"),
     "DOMAIN_INFO": _filters("name"),
     "IMAGE": {**_TENANT, **_warn("the content is not verified against this checksum", "sha256", "checksum")},
+    "IMAGE_EXPORT": _OVERWRITES,
     "IMAGE_INFO": _filters("name", "version"),
     "NETWORK": {
         **_refuse("a new network is open to all tenants", "tenant"),
@@ -102,6 +116,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_below("egress", _RULE),
     },
     "SECURITY_GROUP_INFO": _filters("name", "tenant"),
+    "SUPPORT": _OVERWRITES,
     "TOKEN": {
         **_refuse("a new token can access all tenants of the caller", "tenants"),
         **_refuse("a new token never expires", "ttl"),
@@ -109,8 +124,9 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "TOKEN_INFO": _filters("name"),
     "VM": _VM,
     "VM_ADOPT": {**_TENANT, **_SOURCE_NETWORKS},
-    "VM_COPY": _warn("a new file gets the default permissions", "mode"),
+    "VM_COPY": {**_OVERWRITES, **_warn("a new file gets the default permissions", "mode")},
     "VM_EXEC": _warn("the program runs without this condition", "creates", "removes"),
+    "VM_EXPORT": _OVERWRITES,
     "VM_IMPORT": {**_TENANT, **_SOURCE_NETWORKS},
     "VM_INFO": _filters("name", "node", "labels", "tenant"),
     "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
