@@ -49,7 +49,8 @@ class VmRecovery(Value, frozen=True):
     Data that the guest wrote after `copy_at_ms` is lost. `notes` lists any other losses. `starts`
     means that the guest is started on the target. `off_since` means that the guest has not run
     since `copy_at_ms`, as confirmed by the VM's node. The guest has then written nothing that the
-    replica lacks. `from_pool` means that the VM keeps its disks on shared pools, and loses nothing.
+    replica lacks. `from_pool` means that the VM keeps its disks on shared pools, and loses only
+    unflushed writes.
     """
 
     name: str = ""
