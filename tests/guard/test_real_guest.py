@@ -67,6 +67,13 @@ def test_stopping_guard_asks_for_disarming_and_a_second_guard_is_refused(
         assert not guest.is_stopped
 
 
+def test_guard_locks_its_memory(guard: GuardProgram) -> None:
+    for _ in range(2):  # the first check precedes the lock
+        guard.instruct(3600)
+    status = Path(f"/proc/{guard.process.pid}/status").read_text()
+    assert int(status.partition("VmLck:")[2].split()[0]) > 0
+
+
 @pytest.fixture
 def real_guest() -> Iterator[RealGuest]:
     pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")

@@ -29,6 +29,7 @@ def test_image_is_uploaded_pinned_and_deleted(ui: Ui, cluster: WebCluster, tmp_p
     press(page, "Upload image")
     dialog = change(page, "image.upload")
     dialog.get_by_label("File").set_input_files(tmp_path / "alpine.img")
+    expect(dialog.get_by_label("Name")).to_have_value("alpine")
     fill(dialog, name="alpine", version="3.21")
     expect(dialog.locator("[data-equivalent=cli]")).to_contain_text("alpine.img")
     confirm(dialog)

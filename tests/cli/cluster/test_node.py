@@ -126,6 +126,16 @@ async def test_plan_shows_the_action_for_each_vm(run: Run, cluster: ApiNode) -> 
     assert [step["state"] for step in json.loads(result.out)["steps"]] == ["done", "done"]
 
 
+async def test_an_unhealthy_node_is_shown_with_its_fault(run: Run, cluster: ApiNode) -> None:
+    def with_fault(reply: r.ListNodesReply) -> r.ListNodesReply:
+        return replace(reply, nodes=(replace(reply.nodes[0], faults=("the data disk is full",)),))
+
+    cluster.edit("ListNodes", with_fault)
+    for command in (("list",), ("show", "n1")):
+        shown = (await run("node", *command)).out
+        assert "active, unhealthy" in shown and "the data disk is full" in shown
+
+
 async def test_an_empty_node_is_cordoned(run: Run, cluster: ApiNode) -> None:
     result = await run("node", "drain", "n1")
     assert result.out == "no guest is running on n1: the node is cordoned\n"

@@ -152,7 +152,7 @@ async def test_missing_bridge_is_reported_and_the_guest_is_unchanged(host: Host,
     with pytest.raises(BlixardError) as caught:
         await (host.backend.update(wanted) if live else host.backend.start(wanted.uuid))
     error = caught.value
-    assert error.code is Code.FAILED_PRECONDITION
+    assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "nics.1.network")
     assert f"network 'unbuilt' uses the bridge '{missing}', which does not exist" in error.message
     observation = await observed(host, wanted)
     if live:

@@ -43,6 +43,15 @@ def test_new_vms_and_replicas(cluster: HaCluster) -> None:
     assert replica_nodes(cluster, "db")[0] == "n4"
 
 
+def test_only_a_new_interface_of_an_existing_vm_is_refused(cluster: HaCluster) -> None:
+    cluster.add_pool_vm("plain")
+    cluster.report_health("n1", networks=NO_BRIDGE)
+    error = refusal(cluster, "plain", nics=(NicSpec(), *LAN))
+    assert "network lan is unavailable on node n1" in error.message
+    assert error.field == "spec.nics[1].network"
+    assert planned(cluster, "web", description="changed").spec.description == "changed"
+
+
 def test_migrations_and_drains(cluster: HaCluster) -> None:
     def target(node: str = "", *, force: bool = False) -> str:
         request = MigrationRequest(vm="web", target=node, offline=True, force=force)
