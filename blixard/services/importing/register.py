@@ -85,7 +85,9 @@ class VmRegistration:
         vm = views.vm(record, state)
         size = vm.spec.disk_mib if disk_bytes else self._desired.spec.disk_mib
         spec = replace(vm.spec, image="", disk_mib=size)
-        return replace(vm, uuid="", image="", image_sha256="", spec=spec)
+        # No node has reported the planned volumes, which would look like changes in progress.
+        status = replace(vm.status, pending_changes=())
+        return replace(vm, uuid="", image="", image_sha256="", spec=spec, status=status)
 
     async def commit(self, stored: StoredImage, extra_disks: ExtraDisks) -> Outcome:
         """Create the VM on a newly stored image.

@@ -73,6 +73,7 @@ async def test_proxmox_vm_is_imported_and_survives_an_export(
     )
     assert created.vm is not None and dry.vm is not None
     assert created.vm.spec.nics == dry.vm.spec.nics
+    assert dry.vm.spec.disks and not dry.vm.status.pending_changes
     assert not created.vm.spec.secure_boot, "the guest OS enables nothing that the source VM lacked"
     await node.wait("books-pve", W.DEFINED)
     assert foreign_vms.has_sample_data(volume(node, "disk2-books-pve"), source)
