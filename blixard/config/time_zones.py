@@ -82,7 +82,9 @@ def _zone_names() -> dict[str, str]:
     may lack that package. An old name is therefore mapped to the zone's current name, which every
     node can load.
     """
-    links, installed = _zone_aliases(), available_timezones() - {"localtime"}
+    links = _zone_aliases()
+    # The file localtime differs between hosts. conda-forge's tzdata has it in a subdirectory.
+    installed = {name for name in available_timezones() if Path(name).name != "localtime"}
     known = {name.lower(): name for name in installed}
     for name, target in links.items():
         current = name in installed and name.partition("/")[0] in _REGIONS

@@ -6,6 +6,7 @@ from datetime import UTC
 
 import pytest
 
+from blixard.config import time_zones
 from blixard.config.time_zones import zone, zone_name, zone_or_utc
 from blixard.model.syntax.parse import SpellingError
 from blixard.model.syntax.times_of_day import times, weekdays
@@ -71,6 +72,14 @@ def test_time_zones_are_normalized_or_rejected() -> None:
     for text in ("CEST", "+02:00", "localtime", "../UTC"):
         with pytest.raises(SpellingError, match="daylight saving rules"):
             zone_name(text)
+
+
+def test_localtime_is_rejected_in_any_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    installed = {"Europe/Berlin", "build/etc/localtime"}
+    monkeypatch.setattr(time_zones, "available_timezones", lambda: installed)
+    monkeypatch.setattr(time_zones, "_zone_names", time_zones._zone_names.__wrapped__)
+    with pytest.raises(SpellingError, match="daylight saving rules"):
+        zone_name("localtime")
 
 
 def test_unknown_zone_falls_back_to_utc() -> None:
