@@ -121,6 +121,8 @@ class Client:
     discard_foreign_domain = _blocking(AsyncClient.discard_foreign_domain)
     adopt_vm = _blocking_stream(AsyncClient.adopt_vm)
     backup_vm = _blocking(AsyncClient.backup_vm)
+    start_backup_operation = _blocking(AsyncClient.start_backup_operation)
+    drill_vm_backup = _blocking(AsyncClient.drill_vm_backup)
     vm_backups = _blocking(AsyncClient.vm_backups)
     verify_vm_backups = _blocking_stream(AsyncClient.verify_vm_backups)
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)

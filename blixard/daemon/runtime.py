@@ -41,6 +41,8 @@ from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.reconcile.backup.operation_loop import OperationLoop
+from blixard.reconcile.backup.operations import BackupOperations, OperationPorts
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
@@ -52,6 +54,7 @@ from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
 from blixard.security.rate_limit import RateLimiter
 from blixard.security.secretbox import SecretBox, open_box
+from blixard.services.backup.drill_loop import DrillLoop
 from blixard.services.backup.schedule_authorization import SchedulePolicies
 from blixard.services.base.image_health import ImageHealthReporter
 from blixard.services.base.node_context import NodeContext
@@ -198,6 +201,9 @@ class NodeRuntime:
                 hypervisor=lambda: self._guest_ports().hypervisor,
                 pending_changes=lambda: self._guest_ports().pending_changes,
                 secrets=lambda: self.node_ctx.secrets,
+                operations=BackupOperations(
+                    OperationPorts(node=name, state=state, propose=node.propose, random=os.urandom)
+                ),
             ),
             guest_ports=self._guest_ports,
         )
@@ -222,6 +228,13 @@ class NodeRuntime:
             self.node_ctx.backup_ports,
             SchedulePolicies(self.node_ctx, self.pipeline.authorizer),
             at_once=settings.backup.scheduled_at_once,
+            on_failure=on_failure,
+        )
+        self._operation_loop = OperationLoop(self.node_ctx.backup_ports, on_failure=on_failure)
+        self._drill_loop = DrillLoop(
+            self.node_ctx,
+            self.pipeline.unary,
+            is_ready=lambda: not self.pipeline.readiness(),
             on_failure=on_failure,
         )
         health_ports = HealthPorts(
@@ -309,6 +322,8 @@ class NodeRuntime:
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
         self._schedule_loop.start()
+        self._operation_loop.start()
+        self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
     async def close(self) -> None:
@@ -321,7 +336,9 @@ class NodeRuntime:
             for loop in (
                 self._image_loop,
                 self.cluster_loops,
+                self._operation_loop,
                 self._schedule_loop,
+                self._drill_loop,
                 self.health_loop,
             ):
                 stack.push_async_callback(loop.close)

@@ -1,6 +1,7 @@
-"""Types for long-running operations: migration, drain and rebalance.
+"""Types for long-running operations: migration, drain, rebalance, backup, restore and drill.
 
-Operations are kept in the replicated state, so they continue if a client or a daemon exits.
+Operations are kept in the replicated state, so they can continue if a client exits. Migrations and
+plans also continue if a daemon exits.
 
 A plan is an operation on several VMs: it drains a node, migrates VMs back to a node after a drain,
 or rebalances the cluster. A run permit is the exclusive right of one node to run a VM, and its
@@ -14,6 +15,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.drill import DrillResult
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 
@@ -25,6 +27,21 @@ class OperationKind(StrEnum):
     DRAIN_NODE = "drain_node"  # migrates the VMs away from a node
     RETURN_VMS = "return_vms"  # migrates VMs back to a node
     BALANCE_CLUSTER = "balance_cluster"  # migrates some VMs to even out the load
+    BACKUP_VM = "backup_vm"
+    RESTORE_VM = "restore_vm"
+    RESTORE_DISK = "restore_disk"  # restores one disk of a backup into a new volume
+    DRILL_BACKUP = "drill_backup"  # boots a backup in a temporary VM
+
+
+BACKUP_KINDS = frozenset(
+    {
+        OperationKind.BACKUP_VM,
+        OperationKind.RESTORE_VM,
+        OperationKind.RESTORE_DISK,
+        OperationKind.DRILL_BACKUP,
+    }
+)
+"""The kinds of operation that write or read a backup."""
 
 
 class OperationState(StrEnum):
@@ -288,6 +305,10 @@ class Operation(Value, frozen=True):
     `data_path` is None for an operation on several VMs, and until the source has chosen the path.
     `replica` is None if the target has no replica of the VM, and also until the target has prepared
     for the migration.
+
+    An operation of the `BACKUP_KINDS` runs on the node `source`, and writes or reads the `backup`
+    in `store`. `volume` is the volume that the restore of a disk creates. `schedule` is the backup
+    schedule that started the operation. `drill` is set once a drill has a result.
     """
 
     id: str = ""
@@ -311,3 +332,8 @@ class Operation(Value, frozen=True):
     waits_for: str = ""
     data_path: DataPathChoice | None = None
     replica: ReplicaUse | None = None
+    store: str = ""
+    backup: str = ""
+    volume: str = ""
+    schedule: str = ""
+    drill: DrillResult | None = None

@@ -7,6 +7,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.drill import DrillSchedule
 from blixard.model.replicated.records import VmRecord
 
 SCHEDULES_LEVEL = 12
@@ -41,7 +42,8 @@ class BackupScheduleSpec(Value, frozen=True):
     A schedule selects the VMs named in `vms`, the VMs that have all the `labels`, or every VM
     (`all_vms`). Backups are due either at intervals of `every_seconds`, or at the times of day in
     `at` (``HH:MM``). `weekdays` restricts those times to certain days, such as ``mon``; empty means
-    daily. `time_zone` applies to these times, and to the day boundaries of `keep`.
+    daily. `time_zone` applies to these times, and to the day boundaries of `keep`. `drill` is UNSET
+    for a schedule without restore drills.
     """
 
     name: str = ""
@@ -55,6 +57,7 @@ class BackupScheduleSpec(Value, frozen=True):
     time_zone: str = ""
     keep: Retention = Retention()
     paused: bool = False
+    drill: DrillSchedule | UnsetType = UNSET
 
 
 class ScheduleRecord(Value, frozen=True):
@@ -81,7 +84,7 @@ class ScheduleRecord(Value, frozen=True):
     def covers(self, vm: VmRecord) -> bool:
         """Return whether the schedule backs up `vm`."""
         spec = self.spec
-        if vm.deleting or self.tenant not in {"", vm.owner}:
+        if vm.deleting or vm.drill or self.tenant not in {"", vm.owner}:
             return False
         if spec.labels:
             return spec.labels.items() <= vm.spec.labels.items()

@@ -313,7 +313,7 @@ class Vm(Value, frozen=True):
     guess of the text. `reverting_to` is the snapshot of a pending revert, if any. `platform` is the
     number of the CPU baseline that the guest gets at a start; 0 for the host's CPU. `home` is the
     node on which the VM was explicitly placed, and to which it returns after a drain; '' if there
-    is none.
+    is none. `drill` is the operation of a restore drill if this is the drill's temporary VM.
     """
 
     uuid: str = ""
@@ -331,3 +331,4 @@ class Vm(Value, frozen=True):
     tenant: str = ""
     platform: int = 0
     home: str = ""
+    drill: str = ""

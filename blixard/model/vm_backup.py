@@ -14,6 +14,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.drill import DrillResult
 from blixard.model.errors import invalid
 from blixard.model.syntax.rule import Rule
 from blixard.model.syntax.validate import SPEC, absolute, shown, text
@@ -39,7 +40,8 @@ class VmBackup(Value, frozen=True):
 
     `damage` explains why the backup cannot be restored. The field is set only when backups are
     listed, and only if damage is known. It must stay UNSET in the manifest that the backup store
-    keeps, because version 0.10.0 rejects a manifest with unknown fields.
+    keeps, because version 0.10.0 rejects a manifest with unknown fields. The same holds for
+    `drill`, the result of the backup's latest restore drill in this cluster.
     """
 
     id: str = ""
@@ -60,6 +62,7 @@ class VmBackup(Value, frozen=True):
     schedule: str = ""
     cluster_id: str = ""
     damage: str | UnsetType = UNSET
+    drill: DrillResult | UnsetType = UNSET
 
 
 class VmBackupStore(Value, frozen=True):

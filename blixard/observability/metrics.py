@@ -29,6 +29,7 @@ from blixard.model.operation import (
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
+from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
@@ -103,6 +104,7 @@ class Metrics:
         self.node = NodeMetrics(self.registry)
         self.schedules = ScheduleMetrics(self.registry)
         self.backup_stores = BackupStoreMetrics(self.registry)
+        self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
         self.images_damaged = Gauge(

@@ -270,6 +270,8 @@ METHODS: tuple[Method, ...] = (
          waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
     _row(_VM, r.RestoreVmDiskRequest, r.RestoreVmDiskProgress, "vm.write", _REPLICATED, _STREAM,
          waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.DrillVmBackupRequest, r.OperationReply, "vm.write", _REPLICATED,
+         waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
     _row(_VM, r.BrowseVmBackupRequest, r.BrowseVmBackupReply, "vm.write",
          waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
     _row(_VM, r.ReadVmBackupFileRequest, r.VmBackupFilePart, "vm.write", _LOCAL, _STREAM,

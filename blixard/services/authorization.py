@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.replicated import commands as c
-from blixard.model.requests import RestoreVmRequest
+from blixard.model.requests import DrillVmBackupRequest, RestoreVmRequest
 from blixard.security import policy
 from blixard.security.policy import Resource
 from blixard.services.access.delegation import effective_principal
@@ -38,6 +38,7 @@ from blixard.services.images.records import leaves_shared_image_unchanged
 
 _CLUSTER = (policy.CLUSTER,)
 _FAILOVER_METHOD = "VmService/RecoverVm"
+_EXEC_METHOD = "VmService/ExecInVm"
 
 
 class CallAuthorizer:
@@ -89,6 +90,8 @@ class CallAuthorizer:
                     f"{error.message}"
                 )
                 raise BlixardError(error.code, message, field="host_is_off") from error
+        if isinstance(call.request, DrillVmBackupRequest) and call.request.command:
+            check(state, principal, policy.Permission.VM_EXEC, resources, _EXEC_METHOD)
         if uses_node_ssh_key(call.request):
             import_permission = policy.Permission.IMAGE_IMPORT_PATH
             try:

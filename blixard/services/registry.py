@@ -12,6 +12,7 @@ from blixard.schema.methods import METHODS
 from blixard.services.access import rpcs as access
 from blixard.services.audit import rpcs as audit
 from blixard.services.backup import rpcs as backup
+from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.call import Call
@@ -100,6 +101,7 @@ def build_handlers(
         ImageImportService: ImageImportService(import_tracker),
         RestoreService: RestoreService(import_tracker),
         VolumeRestoreService: VolumeRestoreService(import_tracker),
+        DrillService: DrillService(import_tracker),
         ClusterService: ClusterService(readiness),
         ProblemService: problem_service,
         PlaybookService: PlaybookService(),

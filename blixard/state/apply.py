@@ -12,11 +12,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.state import pool_requests
 from blixard.state.access import quotas
+from blixard.state.backup import drills
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.images import usage as image_usage
@@ -80,6 +82,8 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
             quotas.check(state, command.body, command.level)
         if command.level >= c.PLACEMENT_LEVEL:
             cordons.check(state, command.body)
+        if command.level >= DRILLS_LEVEL:
+            drills.check(state, command.body)
         spec = COMMANDS[type(command.body)]
         spec.check_proposer(state, command, command.body)
         after, key = spec.rule(state, command, command.body)

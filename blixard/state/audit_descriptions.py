@@ -20,6 +20,12 @@ from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.backup_operations import (
+    AbandonBackupOperation,
+    AdvanceBackupOperation,
+    BeginBackupOperation,
+    CancelBackupOperation,
+)
 from blixard.model.replicated.deleted_vms import PurgeDeletedVm, RemoveDeletedVm, UndeleteVm
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
@@ -447,7 +453,7 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
 
 
 def _record_owner(before: ClusterState, body: c.Body) -> str:
-    """Return the tenant of a command's network, pool, old disk or deleted VM, or ''."""
+    """Return the tenant of a command's network, pool, old disk, deleted VM or backup, or ''."""
     match body:
         case PutNetwork():
             return (before.networks.get(body.spec.name) or body).spec.tenant
@@ -460,6 +466,10 @@ def _record_owner(before: ClusterState, body: c.Body) -> str:
         case DeleteOldDisk() if body.id in before.old_disks:
             # The disk's VM may be deleted, and another tenant may have reused the VM's name.
             return before.old_disks[body.id].owner
+        case BeginBackupOperation():
+            return body.operation.tenant
+        case AdvanceBackupOperation() | CancelBackupOperation() | AbandonBackupOperation():
+            return before.backup_operations[body.id].tenant
         case UndeleteVm() | PurgeDeletedVm() | RemoveDeletedVm() if body.uuid in before.deleted_vms:
             return before.deleted_vms[body.uuid].vm.owner
     return ""

@@ -17,6 +17,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
+from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
@@ -24,6 +25,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
@@ -96,6 +98,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
     `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256;
     storage `pools` by name.
+    `backup_operations` holds the backups, restores and restore drills by ID, and `drills` holds the
+    results of drills by VM UUID.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
     `security_groups` holds the security groups by name. `health` holds the reports of the nodes
@@ -145,6 +149,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
+    backup_operations: HashTrieMap[str, BackupOperationRecord] = HashTrieMap()
+    drills: HashTrieMap[str, DrillHistory] = HashTrieMap()
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.base import Value
+from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
@@ -23,6 +24,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
@@ -90,6 +92,8 @@ class Snapshot(Value, frozen=True):
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
     schedules: list[ScheduleRecord] | UnsetType = UNSET
     runs: list[RunRecord] | UnsetType = UNSET
+    backup_operations: list[BackupOperationRecord] | UnsetType = UNSET
+    drills: list[DrillHistory] | UnsetType = UNSET
     leases: list[LeaseRecord] | UnsetType = UNSET
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
@@ -114,6 +118,7 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "results": msgspec.msgpack.Decoder(ResultRecord),
     "volumes": msgspec.msgpack.Decoder(VolumeRecord),
     "runs": msgspec.msgpack.Decoder(RunRecord),
+    "drills": msgspec.msgpack.Decoder(DrillHistory),
     "deleted_vms": msgspec.msgpack.Decoder(DeletedVmRecord),
 }
 """Decoders for single records of the tables that can grow large."""
@@ -165,6 +170,9 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
+            backup_operations=sorted(state.backup_operations.values(), key=lambda record: record.id)
+            or UNSET,
+            drills=[state.drills[uuid] for uuid in sorted(state.drills)] or UNSET,
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
@@ -266,6 +274,10 @@ def decode(data: bytes) -> ClusterState:
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.index_runs(snapshot.runs or ()),
+        backup_operations=HashTrieMap(
+            {record.id: record for record in snapshot.backup_operations or ()}
+        ),
+        drills=HashTrieMap({history.vm: history for history in snapshot.drills or ()}),
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),

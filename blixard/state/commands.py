@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
+from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools as pool_commands
@@ -39,6 +40,7 @@ from blixard.state import (
 )
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
+from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import boot_traces, replicas
@@ -223,6 +225,37 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     VmRestored: CommandSpec(
         restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL
+    ),
+    backup_commands.BeginBackupOperation: CommandSpec(
+        backup_operations.begin,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.ReportBackupProgress: CommandSpec(
+        backup_operations.report_progress,
+        "",
+        check_proposer=backup_operations.check_proposer,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.AdvanceBackupOperation: CommandSpec(
+        backup_operations.advance,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        check_proposer=backup_operations.check_proposer,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.CancelBackupOperation: CommandSpec(
+        backup_operations.cancel,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.AbandonBackupOperation: CommandSpec(
+        backup_operations.abandon,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     c.CreateEnrolment: CommandSpec(
         enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields

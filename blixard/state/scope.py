@@ -16,6 +16,7 @@ from rpds import HashTrieMap
 
 from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.schedule import ScheduleRecord
@@ -28,9 +29,9 @@ from blixard.state.cluster import ClusterState
 class ScopedState(ClusterState, frozen=True, kw_only=True):
     """The state as seen by some tenants.
 
-    `images`, `volumes`, `operations`, `old_disks`, `deleted_vms`, `schedules`, `networks` and
-    `security_groups` hold only visible records. `vms` and its indexes are complete, and the methods
-    filter them.
+    `images`, `volumes`, `operations`, `backup_operations`, `old_disks`, `deleted_vms`, `schedules`,
+    `networks` and `security_groups` hold only visible records. `vms` and its indexes are complete,
+    and the methods filter them.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -73,6 +74,10 @@ class Scope:
         self._images: tuple[Any, Any] = (None, None)
         self._volumes: tuple[Any, Any] = (None, None)
         self._operations: tuple[Any, Any] = (None, None)
+        self._backup_operations: tuple[Any, HashTrieMap[str, BackupOperationRecord]] = (
+            None,
+            HashTrieMap(),
+        )
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
         self._networks: tuple[Any, HashTrieMap[str, NetworkRecord]] = (None, HashTrieMap())
         self._deleted_vms: tuple[Any, HashTrieMap[str, DeletedVmRecord]] = (None, HashTrieMap())
@@ -95,6 +100,7 @@ class Scope:
             }
             fields["old_disks"] = HashTrieMap(own)
         fields["deleted_vms"] = self._visible_deleted_vms(state.deleted_vms)
+        fields["backup_operations"] = self._visible_backup_operations(state.backup_operations)
         fields["schedules"] = self._visible_schedules(state.schedules)
         fields["networks"] = self._visible_networks(state.networks)
         fields["security_groups"] = self._visible_groups(state.security_groups)
@@ -122,6 +128,14 @@ class Scope:
             }
             self._deleted_vms = (table, HashTrieMap(own))
         return self._deleted_vms[1]
+
+    def _visible_backup_operations(
+        self, table: HashTrieMap[str, BackupOperationRecord]
+    ) -> HashTrieMap[str, BackupOperationRecord]:
+        if self._backup_operations[0] is not table:
+            own = {key: record for key, record in table.items() if record.tenant in self._tenants}
+            self._backup_operations = (table, HashTrieMap(own))
+        return self._backup_operations[1]
 
     def _visible_schedules(
         self, schedules: HashTrieMap[str, ScheduleRecord]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import aclosing, contextmanager, suppress
 from typing import Annotated, Any
 
 import typer
 
 from blixard.cli.backup.jobs import show_jobs
-from blixard.cli.backup.options import BackupId, Name, Node, OptionalName, Store
+from blixard.cli.backup.options import BackupId, Detach, Name, Node, OptionalName, Store
 from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import pool_names, vm_names
 from blixard.cli.base.failures import CommandError
@@ -22,8 +22,11 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.values import mapping
 from blixard.cli.base.wait import Start, Timeout, Wait, wait_for_vm
+from blixard.cli.views.backup_operations import format_drill, started_line
 from blixard.cli.views.records import format_time, vm_details, vm_line
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.operation import Operation
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
 from blixard.model.vm_backup import ALL_LABELS, VmBackup
@@ -52,11 +55,13 @@ async def create(
             "the stored data that is reused.",
         ),
     ] = False,
+    detach: Detach = False,
 ) -> None:
     """Back up VMs, whether running or stopped.
 
-    VMs are backed up one at a time. A VM that fails or does not exist does not prevent the other
-    backups. A backup is incremental if possible, and every backup can be restored on its own.
+    VMs are backed up one at a time, except with --detach. A VM that fails or does not exist does
+    not prevent the other backups. A backup is incremental if possible, and every backup can be
+    restored on its own.
 
     The result shows how much was read from the VM's disks, excluding the base image, and how much
     the store grew. A first backup can write more than it reads, because the store also receives the
@@ -74,27 +79,34 @@ async def create(
         chosen = list(dict.fromkeys(names))
     else:
         vms = await session.client.list_vms(labels=mapping(label, "--label"))
-        chosen = [vm.spec.name for vm in vms]
+        chosen = [vm.spec.name for vm in vms if not vm.drill]
     # Fail if no VM matches, so that a mistyped label in a scheduled job is noticed.
     if label and not chosen:
         raise BlixardError(Code.NOT_FOUND, f"no VM has the label {', '.join(label)}", field="label")
-    backups, failed = [], {}
+    results, failed = list[VmBackup | Operation](), {}
     for name in chosen:
         session.vm = name
         try:
-            with transfer_bar(name, quiet=session.settings.quiet) as report:
-                backup = await session.client.backup_vm(
-                    name, store=store, full=full, progress=report
-                )
+            results.append(await _back_up(session, r.BackupVmRequest(name, store, full, detach)))
         except BlixardError as error:
             if len(chosen) == 1 and names:
                 raise
             failed[name] = CommandError(error, await hint_for(session, error))
-        else:
-            backups.append(backup)
-            session.print_status(_format_backup_result(backup))
-    session.show_result(backups)
+    session.show_result(results)
     raise_if_any_failed(failed, chosen)
+
+
+async def _back_up(session: Session, request: r.BackupVmRequest) -> VmBackup | Operation:
+    if request.detach:
+        operation = await session.client.start_backup_operation(request)
+        session.print_status(started_line(operation))
+        return operation
+    with transfer_bar(request.name, quiet=session.settings.quiet) as report:
+        backup = await session.client.backup_vm(
+            request.name, store=request.store, full=request.full, progress=report
+        )
+    session.print_status(_format_backup_result(backup))
+    return backup
 
 
 @command("vm backup list", watchable=True, polled=True)
@@ -211,7 +223,16 @@ def _reject_missing(name: str, missing: list[str]) -> None:
         raise CommandError(error, f"blixard vm backup list {name}")
 
 
-_NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "wait_timeout"}
+_NOT_IN_REQUEST = {
+    "network",
+    "label",
+    "drop_label",
+    "no_labels",
+    "start",
+    "wait",
+    "wait_timeout",
+    "detach",
+}
 """The arguments of `restore` that the client's `restore_vm` does not take under the same name."""
 
 
@@ -335,6 +356,7 @@ async def restore(
         bool, typer.Option("--dry-run", help="Show the resulting VM. Change nothing.")
     ] = False,
     start: Start = False,
+    detach: Detach = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
@@ -348,25 +370,28 @@ async def restore(
         blixard vm backup restore web1 --name web1-yesterday
         blixard vm backup restore web1 20270131-020000-5f3a9c01 --replace --start
     """
-    vm, backup_id = await _restore_vm(
-        session,
-        name,
-        backup=backup,
-        store=store,
-        node=node,
-        new_name=new_name,
-        replace=replace,
-        host_is_off=host_is_off,
-        from_node=from_node,
-        keep_identity=keep_identity,
-        pool=pool,
-        without_user_data=without_user_data,
-        networks=network or (),
-        power=Power.RUNNING if start else Power.STOPPED,
-        tenant=tenant,
-        dry_run=dry_run,
+    options: dict[str, Any] = {
+        "backup": backup,
+        "store": store,
+        "node": node,
+        "new_name": new_name,
+        "replace": replace,
+        "host_is_off": host_is_off,
+        "from_node": from_node,
+        "keep_identity": keep_identity,
+        "pool": pool,
+        "without_user_data": without_user_data,
+        "networks": tuple(network or ()),
+        "power": Power.RUNNING if start else Power.STOPPED,
+        "tenant": tenant,
+        "dry_run": dry_run,
         **_label_options(label, drop_label, no_labels=no_labels),
-    )
+    }
+    if detach and not dry_run:
+        with _restore_hints(new_name or name):
+            await _start_detached(session, r.RestoreVmRequest(name, **options))
+        return
+    vm, backup_id = await _restore_vm(session, name, **options)
     session.vm = vm.spec.name
     if dry_run:
         heading = f"{session.vm} would be restored from backup {backup_id}"
@@ -381,22 +406,38 @@ def _label_options(
     label: list[str] | None, drop_label: list[str] | None, *, no_labels: bool
 ) -> dict[str, Any]:
     dropped = [ALL_LABELS] if no_labels else drop_label or []
-    return {"new_labels": mapping(label, "--label"), "drop_labels": dropped}
+    return {"new_labels": mapping(label, "--label"), "drop_labels": tuple(dropped)}
 
 
 async def _restore_vm(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
     """Call RestoreVm, and return the VM and the ID of the backup that was used."""
     backup_ids: list[str] = []
+    with (
+        _restore_hints(options["new_name"] or name),
+        transfer_bar(name, quiet=session.settings.quiet) as report,
+    ):
+        vm = await session.client.restore_vm(
+            name, progress=report, on_backup=backup_ids.append, **options
+        )
+    return vm, backup_ids[-1]
+
+
+@contextmanager
+def _restore_hints(name: str) -> Iterator[None]:
+    """Add a hint to the error of a restore under `name`."""
     try:
-        with transfer_bar(name, quiet=session.settings.quiet) as report:
-            vm = await session.client.restore_vm(
-                name, progress=report, on_backup=backup_ids.append, **options
-            )
+        yield
     except BlixardError as error:
-        if hint := _restore_hint(error, options["new_name"] or name):
+        if hint := _restore_hint(error, name):
             raise CommandError(error, hint) from error
         raise
-    return vm, backup_ids[-1]
+
+
+async def _start_detached(
+    session: Session, request: r.RestoreVmRequest | r.RestoreVmDiskRequest
+) -> None:
+    operation = await session.client.start_backup_operation(request)
+    session.show_result(operation, started_line(operation))
 
 
 @command("vm backup restore-disk")
@@ -430,6 +471,7 @@ async def restore_disk(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check the request. Create nothing.")
     ] = False,
+    detach: Detach = False,
 ) -> None:
     """Restore one disk of a backup into a new volume.
 
@@ -439,6 +481,10 @@ async def restore_disk(
     Examples:
         blixard vm backup restore-disk web1 --disk data --to rescue
     """
+    if detach and not dry_run:
+        request = r.RestoreVmDiskRequest(name, backup, store, node, disk, volume, tenant, pool=pool)
+        await _start_detached(session, request)
+        return
     with transfer_bar(name, quiet=session.settings.quiet) as report:
         last = await session.client.restore_vm_disk(
             name,
@@ -495,6 +541,7 @@ def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id
     identities |= {(vm.spec.name, vm.uuid) for vm in vms}
     reused = len(identities) > len({name for name, _ in identities})
     shared = len({cluster_id, *(backup.cluster_id for backup in backups)} - {""}) > 1
+    drilled = any(backup.drill for backup in backups)
     rows = [
         (
             backup.id,
@@ -505,11 +552,12 @@ def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id
             "yes" if backup.quiesced else "no",
             backup.schedule,
             backup.damage or "",
+            *[format_drill(backup.drill) if backup.drill else ""] * drilled,
             *[backup.uuid] * reused,
             *["this" if backup.cluster_id == cluster_id else backup.cluster_id] * shared,
         )
         for backup in backups
     ]
     headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
-    origin = (*["UUID"] * reused, *["CLUSTER"] * shared)
-    return tenant_table((*headers, *origin), rows, (backup.tenant for backup in backups))
+    optional = (*["DRILL"] * drilled, *["UUID"] * reused, *["CLUSTER"] * shared)
+    return tenant_table((*headers, *optional), rows, (backup.tenant for backup in backups))

@@ -45,3 +45,10 @@ OptionalName = Annotated[
 BackupId = Annotated[
     str, typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup.")
 ]
+Detach = Annotated[
+    bool,
+    typer.Option(
+        "--detach",
+        help="Start the operation and return. The operation continues without this command.",
+    ),
+]

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Annotated, Any
 
 import typer
-from msgspec.structs import asdict
+from msgspec import UNSET
+from msgspec.structs import asdict, replace
 
+from blixard.cli.backup.drill import split_command
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.views import records as views
+from blixard.model.drill import DrillSchedule
 from blixard.model.requests import RetainedBackup
 from blixard.model.schedule import (
     BackupSchedule,
@@ -37,6 +41,8 @@ def _count_option(help_text: str) -> Any:
         "VM selection options": "--vm --label --labels --all --tenant",
         "Timing options": "--every --at --weekdays --time-zone --pause",
         "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly",
+        "Restore drill options": "--drill-every --drill-console-text --drill-command "
+        "--drill-timeout --no-drills",
     },
 )
 async def set_(
@@ -89,6 +95,28 @@ async def set_(
     keep_monthly: Annotated[
         int | None, _count_option("Keep one backup per month for N months.")
     ] = None,
+    drill_every: Annotated[
+        int | None,
+        typer.Option(
+            parser=seconds,
+            metavar="DURATION",
+            help="Drill a new backup of each VM at this interval, such as 7d.",
+        ),
+    ] = None,
+    drill_console_text: Annotated[
+        str | None,
+        typer.Option(metavar="TEXT", help="Text on the serial console that a drill waits for."),
+    ] = None,
+    drill_command: Annotated[
+        str | None, typer.Option(metavar="COMMAND", help="Command that a drill runs in the guest.")
+    ] = None,
+    drill_timeout: Annotated[
+        int | None,
+        typer.Option(
+            parser=seconds, metavar="TIME", help="Time limit of a drill's boot. Default: 5m."
+        ),
+    ] = None,
+    no_drills: Annotated[bool, typer.Option("--no-drills", help="Stop the drills.")] = False,
     paused: Annotated[
         bool | None, typer.Option("--pause/--resume", help="Pause or resume the schedule.")
     ] = None,
@@ -106,6 +134,7 @@ async def set_(
 
     Examples:
         blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7
+        blixard vm backup schedule set nightly --drill-every 7d
         blixard vm backup schedule set nightly --pause
     """
     options: dict[str, Any] = {
@@ -125,6 +154,21 @@ async def set_(
         "weekly": keep_weekly,
         "monthly": keep_monthly,
     }
+    drill = {
+        "every_seconds": drill_every,
+        "console_text": drill_console_text,
+        "command": None
+        if drill_command is None
+        else split_command(drill_command, "--drill-command"),
+        "timeout_seconds": drill_timeout,
+    }
+    drill = {field: value for field, value in drill.items() if value is not None}
+    if drill and no_drills:
+        raise typer.BadParameter(
+            "cannot be used with other drill options", param_hint="--no-drills"
+        )
+    if drill or no_drills:
+        options["drill"] = await _changed_drill(session, name, drill) if drill else UNSET
     given = {field: value for field, value in options.items() if value is not None}
     keep = {rule: count for rule, count in counts.items() if count is not None}
     if not given and not keep:
@@ -140,6 +184,16 @@ async def set_(
     done = ("would be set" if dry_run else "is set") if reply.changed else "is unchanged"
     details = "" if reply.schedule is None else _details(reply.schedule)
     session.show_result(reply, f"schedule {name} {done}", *details.splitlines())
+
+
+async def _changed_drill(session: Session, name: str, changes: dict[str, Any]) -> DrillSchedule:
+    """Return the schedule's drill settings with the changes, because the API sets them as one."""
+    schedules = await session.client.backup_schedules()
+    current = next((found.spec.drill for found in schedules if found.spec.name == name), UNSET)
+    changed = replace(current or DrillSchedule(), **changes)
+    if not changed.every_seconds:
+        raise typer.BadParameter("give the interval of the drills", param_hint="--drill-every")
+    return changed
 
 
 @command("vm backup schedule list", watchable=True)
@@ -238,6 +292,7 @@ def _details(schedule: BackupSchedule) -> str:
             ("store", spec.store),
             ("when", _format_timing(spec)),
             ("keeps", keeps or "all"),
+            ("drills", _format_drills(spec.drill) if spec.drill else ""),
             ("next", views.format_time(schedule.next_at_ms) or "paused"),
             ("set by", schedule.author),
         )
@@ -279,9 +334,24 @@ def _format_selection(spec: BackupScheduleSpec) -> str:
 def _format_timing(spec: BackupScheduleSpec) -> str:
     if spec.at:
         return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
+    return _format_interval(spec.every_seconds)
+
+
+def _format_drills(drill: DrillSchedule) -> str:
+    checks = (
+        drill.console_text and f"console text {drill.console_text!r}",
+        drill.command and f"command {shlex.join(drill.command)}",
+        drill.timeout_seconds and f"timeout {drill.timeout_seconds} s",
+    )
+    return ", ".join(
+        (_format_interval(drill.every_seconds), *(str(check) for check in checks if check))
+    )
+
+
+def _format_interval(every_seconds: int) -> str:
     units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
-    unit, length = next(pair for pair in units if spec.every_seconds % pair[1] == 0)
-    return f"every {spec.every_seconds // length}{unit}"
+    unit, length = next(pair for pair in units if every_seconds % pair[1] == 0)
+    return f"every {every_seconds // length}{unit}"
 
 
 def _summarize_states(vms: Sequence[ScheduledVm]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -23,7 +23,7 @@ from blixard.cli.views.operations import (
     step_line,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import ENDED, Operation, OperationState
+from blixard.model.operation import BACKUP_KINDS, ENDED, Operation, OperationState
 
 OperationReference = Annotated[
     str,
@@ -64,7 +64,7 @@ async def list_(
     Examples:
         blixard operation list --running --watch
     """
-    operations = await session.client.operations(vm=vm, node=node, running=running, tenant=tenant)
+    operations = await _all_operations(session, vm=vm, node=node, running=running, tenant=tenant)
     session.show_list(
         operations, [operation.id for operation in operations], lambda: operation_table(operations)
     )
@@ -115,11 +115,12 @@ async def cancel(
     ] = True,
     wait_timeout: Timeout = None,
 ) -> None:
-    """Cancel a migration, drain or rebalance.
+    """Cancel a migration, drain, rebalance, backup, restore or restore drill.
 
     A cancelled migration leaves the VM on its source node. A migration cannot be cancelled after
     the switchover. A cancelled drain or rebalance starts no further migrations, and a node that was
-    being drained returns to its previous state.
+    being drained returns to its previous state. A cancelled restore leaves the existing VM
+    unchanged.
 
     Examples:
         blixard operation cancel web1
@@ -136,7 +137,7 @@ async def cancel(
             raise BlixardError(
                 Code.FAILED_PRECONDITION, f"too late to cancel: {format_outcome(operation)}"
             )
-    if is_multi_vm(operation):
+    if is_multi_vm(operation) or operation.kind in BACKUP_KINDS:
         session.show_result(
             operation,
             format_outcome(operation) if wait else f"{title(operation)} is being cancelled",
@@ -187,11 +188,16 @@ async def _resolve_id(session: Session, reference: str) -> str:
     """Return the ID of the operation that `reference` selects.
 
     `reference` is an ID, or the name of a VM or node. A name selects the newest operation of that
-    VM or node.
+    VM or node. A VM's migration is preferred to a newer backup, unless only the backup is running.
     """
     if _ID.fullmatch(reference):
         return reference
-    operations = await session.client.operations(vm=reference)
+    operations = tuple(
+        sorted(
+            await _all_operations(session, vm=reference),
+            key=lambda operation: (operation.state in ENDED, operation.kind in BACKUP_KINDS),
+        )
+    )
     operations = operations or tuple(
         filter(is_multi_vm, await session.client.operations(node=reference))
     )
@@ -199,3 +205,14 @@ async def _resolve_id(session: Session, reference: str) -> str:
         why = f"there is no operation {reference}, and no VM or node of that name has an operation"
         raise BlixardError(Code.NOT_FOUND, why)
     return operations[0].id
+
+
+async def _all_operations(session: Session, **filters: Any) -> tuple[Operation, ...]:
+    """List the operations of all kinds that the daemon knows."""
+    try:
+        return await session.client.operations(**filters, with_backups=True)
+    except BlixardError as error:
+        if error.code is not Code.INVALID_ARGUMENT:
+            raise
+        # A daemon of an older version rejects the field that it does not know.
+        return await session.client.operations(**filters)

@@ -40,6 +40,10 @@ def title(operation: Operation) -> str:
         OperationKind.DRAIN_NODE: f"drain of {operation.source}",
         OperationKind.RETURN_VMS: f"return of VMs to {operation.target}",
         OperationKind.BALANCE_CLUSTER: "rebalance",
+        OperationKind.BACKUP_VM: f"backup of {operation.name}",
+        OperationKind.RESTORE_VM: f"restore of {operation.name}",
+        OperationKind.RESTORE_DISK: f"restore of volume {operation.volume}",
+        OperationKind.DRILL_BACKUP: f"restore drill of {operation.name}",
     }[operation.kind]
 
 

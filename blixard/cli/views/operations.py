@@ -6,9 +6,11 @@ from collections.abc import Iterable, Sequence
 
 from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import pairs, tenant_table
+from blixard.cli.views import backup_operations as backup_views
 from blixard.cli.views import drain as plan_views
 from blixard.cli.views.records import format_time
 from blixard.model.operation import (
+    BACKUP_KINDS,
     ENDED,
     DataPath,
     MigrationWay,
@@ -28,12 +30,13 @@ _METHOD_TEXTS = {
 
 def operation_table(operations: Sequence[Operation]) -> str:
     """Format operations as a table."""
-    headers = ("ID", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
+    headers = ("ID", "KIND", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
     return tenant_table(
         headers,
         (
             (
                 operation.id,
+                operation.kind.value.partition("_")[0],
                 f"{plan_views.format_done_count(operation)}"
                 if is_multi_vm(operation)
                 else operation.name,
@@ -53,22 +56,24 @@ def operation_table(operations: Sequence[Operation]) -> str:
 
 def is_multi_vm(operation: Operation) -> bool:
     """Return whether the operation covers several VMs."""
-    return operation.kind is not OperationKind.MIGRATE_VM
+    return operation.kind is not OperationKind.MIGRATE_VM and operation.kind not in BACKUP_KINDS
 
 
 def operation_details(operation: Operation) -> str:
     """Format all details of an operation."""
     progress, has_ended = operation.progress, operation.state in ENDED
     downtime = f"{progress.downtime_ms} ms" if progress.downtime_ms else ""
+    is_migration = operation.kind is OperationKind.MIGRATE_VM
     shown = pairs(
         (
             ("id", operation.id),
-            ("what", plan_views.title(operation) if is_multi_vm(operation) else ""),
+            ("what", "" if is_migration else plan_views.title(operation)),
             ("vm", operation.name),
             ("tenant", operation.tenant),
-            ("from", operation.source),
+            ("node" if operation.kind in BACKUP_KINDS else "from", operation.source),
             ("to", operation.target),
-            ("how", "" if is_multi_vm(operation) else _METHOD_TEXTS[operation.way]),
+            ("how", _METHOD_TEXTS[operation.way] if is_migration else ""),
+            *backup_views.details(operation),
             ("data path", format_data_path(operation)),
             ("replica", format_replica_use(operation)),
             ("part of", operation.part_of),
@@ -154,13 +159,18 @@ def _progress_line(operation: Operation) -> str:
         else operation.message or operation.state.value
     )
     status = ", ".join(filter(None, (step, *parts)))
-    return f"{operation.name} → {operation.target}  {format_bar(percent)} {percent:3} %  {status}"
+    subject = (
+        plan_views.title(operation)
+        if operation.kind in BACKUP_KINDS
+        else f"{operation.name} → {operation.target}"
+    )
+    return f"{subject}  {format_bar(percent)} {percent:3} %  {status}"
 
 
 def step_line(operation: Operation) -> str:
     """Format an operation's state as a log line."""
     why = f" ({operation.message})" if operation.message else ""
-    if is_multi_vm(operation):
+    if operation.kind is not OperationKind.MIGRATE_VM:
         return f"{plan_views.title(operation)}: {format_state(operation)}{why}"
     return (
         f"{operation.name} from {operation.source} to {operation.target}: "
@@ -192,6 +202,8 @@ def started_line(operation: Operation) -> str:
 
 def format_still_running(operation: Operation) -> str:
     """Format the message that an operation is still running, with how to follow or cancel it."""
+    if operation.kind in BACKUP_KINDS:
+        return backup_views.format_still_running(operation)
     if is_multi_vm(operation):
         return plan_views.format_still_running(operation)
     return (
@@ -203,6 +215,8 @@ def format_still_running(operation: Operation) -> str:
 
 def format_outcome(operation: Operation) -> str:
     """Format an operation's result as one line."""
+    if operation.kind in BACKUP_KINDS:
+        return backup_views.format_outcome(operation)
     if is_multi_vm(operation):
         return plan_views.format_outcome(operation)
     if operation.state is not OperationState.COMPLETED:

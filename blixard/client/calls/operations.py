@@ -46,13 +46,22 @@ class OperationCalls(Calls):
         return _operation_of(await self._unary(request, r.MigrateVmReply))
 
     async def operations(
-        self, *, vm: str = "", node: str = "", running: bool = False, tenant: str = ""
+        self,
+        *,
+        vm: str = "",
+        node: str = "",
+        running: bool = False,
+        tenant: str = "",
+        with_backups: bool = False,
     ) -> tuple[Operation, ...]:
         """List the operations that match all filters, newest first.
 
-        `running` excludes finished operations.
+        `running` excludes finished operations. `with_backups` also lists backups, restores and
+        restore drills.
         """
-        request = r.ListOperationsRequest(vm_name=vm, node=node, running=running, tenant=tenant)
+        request = r.ListOperationsRequest(
+            vm_name=vm, node=node, running=running, tenant=tenant, with_backups=with_backups
+        )
         return (await self._unary(request, r.ListOperationsReply)).operations
 
     async def operation(self, operation_id: str) -> Operation:

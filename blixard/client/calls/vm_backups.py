@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace as replace_fields
 
@@ -21,6 +22,7 @@ from blixard.client.download import FileTarget
 from blixard.client.upload import Progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import Operation
 from blixard.model.vm import Power, Vm
 from blixard.model.vm_backup import VmBackup
 
@@ -29,6 +31,11 @@ FREEING_SECONDS = 24 * 3600.0
 """Time limit for deleting backups. Freeing space in a large store is slow."""
 BROWSING_SECONDS = 660.0
 """Time limit for listing a directory in a backup. The node's own limit is ten minutes."""
+_PROGRESS: Mapping[type, Any] = {
+    r.BackupVmRequest: r.BackupVmProgress,
+    r.RestoreVmRequest: r.RestoreVmProgress,
+    r.RestoreVmDiskRequest: r.RestoreVmDiskProgress,
+}
 
 
 class VmBackupCalls(Calls):
@@ -48,6 +55,55 @@ class VmBackupCalls(Calls):
                 if progress is not None:
                     progress(item.done_bytes, item.total_bytes)
         return present(backup, "backup")
+
+    async def start_backup_operation(
+        self, request: r.BackupVmRequest | r.RestoreVmRequest | r.RestoreVmDiskRequest
+    ) -> Operation:
+        """Start a backup or a restore that continues without this client, and return its operation.
+
+        Use `wait_operation`, `follow_operation` or `cancel_operation` afterwards.
+
+        :raises BlixardError: if the request is refused, is a dry run, or was completed earlier.
+        """
+        items = self._stream_items(replace_fields(request, detach=True), _PROGRESS[type(request)])
+        operation_id = ""
+        async with aclosing(items):
+            async for item in items:
+                if operation_id := item.operation:
+                    break
+        if not operation_id:
+            raise BlixardError(Code.FAILED_PRECONDITION, "the request started no operation")
+        reply = await self._unary(r.GetOperationRequest(id=operation_id), r.OperationReply)
+        return present(reply.operation, "operation")
+
+    async def drill_vm_backup(
+        self,
+        name: str,
+        *,
+        backup: str = "",
+        console_text: str = "",
+        command: Sequence[str] = (),
+        timeout_seconds: int = 0,
+        store: str = "",
+        node: str = "",
+        pool: str = "",
+        dry_run: bool = False,
+    ) -> Operation:
+        """Start a restore drill of a backup of `name`, by default of its newest backup.
+
+        Use `wait_operation` for the result: the operation completes if the drill passes.
+
+        :param console_text: a text that the guest must print on its serial console. By default, the
+            guest must start its guest agent instead.
+        :param command: a program and its arguments, which must exit with code 0 in the guest.
+        :param timeout_seconds: the limit for the boot, and separately for the command; 0 means 300.
+        :param dry_run: only check the request, and return an operation without an ID.
+        """
+        request = r.DrillVmBackupRequest(
+            name, backup, store, node, console_text, tuple(command), timeout_seconds, pool, dry_run
+        )
+        reply = await self._unary(request, r.OperationReply, timeout_seconds=BROWSING_SECONDS)
+        return present(reply.operation, "operation")
 
     async def vm_backups(
         self, name: str = "", *, store: str = "", node: str = "", tenant: str = ""

@@ -48,7 +48,12 @@ def update_state_gauges(
     metrics.cluster.set_images(len(state.images), sum(contents.values()))
     metrics.cluster.set_operations(
         Counter((operation.kind, operation.state) for operation in state.operations.values())
+        + Counter(
+            (operation.kind, operation.state) for operation in state.backup_operations.values()
+        )
     )
+    drilled = (vm for vm in local_vms if vm.uuid in state.drills)
+    metrics.drills.set((vm, state.drills[vm.uuid].results[-1]) for vm in drilled)
     old_disks = disks_using_space(state)
     metrics.cluster.old_disks.set(len(old_disks))
     metrics.cluster.old_disk_bytes.set(sum(disk.size_bytes for disk in old_disks))

@@ -70,12 +70,14 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
     :param path: absolute path of the volume's file, outside the domain's directory.
     :param bus: None for the bus of the root disk.
+    :param original_name: if set, the serial is derived from this name instead.
     """
 
     name: str
     path: str
     read_only: bool = False
     bus: DiskBus | None = None
+    original_name: str = ""
 
 
 class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,6 +120,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param secure_boot_2023: whether a boot adds Microsoft's 2023 certificates to an existing
         variable store.
     :param cpu_model: a named model or ``host``, which replaces the CPU of `platform`; '' for none.
+    :param links_down: whether all NICs are unplugged, so that the guest sends and receives nothing.
     """
 
     uuid: str
@@ -150,6 +153,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     secure_boot_2023: bool = False
     boot_order: tuple[BootDevice, ...] = DEFAULT_BOOT_ORDER
     cpu_model: str = ""
+    links_down: bool = False
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -33,6 +33,7 @@ from blixard.model.operation import (
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated import (
+    backup_operations,
     bmc,
     boot_traces,
     crashes,
@@ -822,6 +823,11 @@ Body = (
     | ImportVm
     | NoteVmBackups
     | VmRestored
+    | backup_operations.BeginBackupOperation
+    | backup_operations.ReportBackupProgress
+    | backup_operations.AdvanceBackupOperation
+    | backup_operations.CancelBackupOperation
+    | backup_operations.AbandonBackupOperation
     | CreateEnrolment
     | RevokeEnrolment
     | AdmitMember

@@ -12,6 +12,8 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"detach":false}',
+    b',"with_backups":false}',
     b',"expect_revision":0}',
     b',"wait_for_move":false}',
     b',"deletion_protection":null}',

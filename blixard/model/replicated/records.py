@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.cluster import Role
+from blixard.model.drill import DrillOrigin
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
@@ -174,6 +175,8 @@ class VmRecord(Value, frozen=True):
     `live_change` is set until the node has applied a change. `awaited_addresses` are the changed
     addresses that the running guest has not leased yet. Both are always UNSET before
     LIVE_CHANGES_LEVEL.
+
+    `drill` is set only for the temporary VM of a restore drill.
     """
 
     name: str
@@ -225,6 +228,7 @@ class VmRecord(Value, frozen=True):
     awaited_addresses: tuple[str, ...] | UnsetType = UNSET
     generation_uuid: str | UnsetType = UNSET
     snapshot_scopes: dict[str, SnapshotScope] | UnsetType = UNSET
+    drill: DrillOrigin | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

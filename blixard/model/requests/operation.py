@@ -33,7 +33,10 @@ class MigrateVmReply(Value, frozen=True):
 
 
 class ListOperationsRequest(Value, frozen=True):
-    """All given filters must match. `running` excludes finished operations."""
+    """All given filters must match. `running` excludes finished operations.
+
+    `with_backups` also lists backups, restores and restore drills.
+    """
 
     vm_name: str = ""
     node: str = ""
@@ -41,6 +44,7 @@ class ListOperationsRequest(Value, frozen=True):
     tenant: str = ""
     page_size: int = 0
     page_token: str = ""
+    with_backups: bool = False
 
 
 class ListOperationsReply(Value, frozen=True):

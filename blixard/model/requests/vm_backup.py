@@ -16,17 +16,22 @@ from blixard.model.volume import Volume
 
 
 class BackupVmRequest(Value, frozen=True):
-    """`full` reads all blocks of the disks, instead of only the changes since the last backup."""
+    """`full` reads all blocks of the disks, instead of only the changes since the last backup.
+
+    With `detach`, the backup continues if the caller closes the stream.
+    """
 
     name: str = ""
     store: str = ""
     full: bool = False
+    detach: bool = False
 
 
 class BackupVmProgress(Value, frozen=True):
     """One item of the progress stream. The last item has the backup.
 
     If the VM has migrated meanwhile, `moved_to` is its new node, where the backup continues.
+    `operation` is the ID of the backup's operation, once that operation has begun.
     """
 
     done_bytes: int = 0
@@ -34,6 +39,7 @@ class BackupVmProgress(Value, frozen=True):
     backup: VmBackup | None = None
     warnings: tuple[str, ...] = ()
     moved_to: str = ""
+    operation: str = ""
 
 
 class ListVmBackupsRequest(Value, frozen=True):
@@ -131,7 +137,7 @@ class RestoreVmRequest(Value, frozen=True):
     omit; ``*`` omits all of them.
 
     `pool` is the storage pool for all disks. Empty keeps the pools of a replaced VM, and otherwise
-    uses the backup's pool.
+    uses the backup's pool. With `detach`, the restore continues if the caller closes the stream.
     """
 
     name: str = ""
@@ -151,6 +157,7 @@ class RestoreVmRequest(Value, frozen=True):
     new_labels: dict[str, str] = {}
     drop_labels: tuple[str, ...] = ()
     pool: str = ""
+    detach: bool = False
 
 
 class RestoreVmProgress(Value, frozen=True):
@@ -161,6 +168,7 @@ class RestoreVmProgress(Value, frozen=True):
     vm: Vm | None = None
     backup: str = ""
     warnings: tuple[str, ...] = ()
+    operation: str = ""
 
 
 class RestoreVmDiskRequest(Value, frozen=True):
@@ -168,7 +176,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
 
     `name` and `backup` select the backup as in RestoreVmRequest. `disk` is the name of a volume in
     the backup; empty selects the root disk. `tenant` owns the new volume; empty uses the backup's
-    tenant. `pool` is the new volume's storage pool.
+    tenant. `pool` is the new volume's storage pool. `detach` is as in RestoreVmRequest.
     """
 
     name: str = ""
@@ -180,6 +188,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
     tenant: str = ""
     dry_run: bool = False
     pool: str = ""
+    detach: bool = False
 
 
 class RestoreVmDiskProgress(Value, frozen=True):
@@ -190,6 +199,26 @@ class RestoreVmDiskProgress(Value, frozen=True):
     volume: Volume | None = None
     backup: str = ""
     warnings: tuple[str, ...] = ()
+    operation: str = ""
+
+
+class DrillVmBackupRequest(Value, frozen=True):
+    """Starts a restore drill. `name`, `backup` and `pool` are as in RestoreVmRequest.
+
+    The guest must print `console_text` on its serial console, or, without that text, start its
+    guest agent. `command` then runs in the guest, and must exit with code 0. `timeout_seconds`
+    limits the boot and the command separately; 0 means 300.
+    """
+
+    name: str = ""
+    backup: str = ""
+    store: str = ""
+    node: str = ""
+    console_text: str = ""
+    command: tuple[str, ...] = ()
+    timeout_seconds: int = 0
+    pool: str = ""
+    dry_run: bool = False
 
 
 class BrowseVmBackupRequest(Value, frozen=True):

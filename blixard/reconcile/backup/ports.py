@@ -15,6 +15,7 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.jobs import BackupJobs
+from blixard.reconcile.backup.operations import BackupOperations
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.pending_changes import PendingChanges
 from blixard.security.secretbox import SecretBox
@@ -40,6 +41,7 @@ class BackupPorts:
     hypervisor: Callable[[], CheckpointBackend]
     pending_changes: Callable[[], PendingChanges]
     secrets: Callable[[], SecretBox]
+    operations: BackupOperations
     jobs: BackupJobs = field(default_factory=BackupJobs)
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import aclosing
 from functools import partial
+
+from msgspec.structs import replace
 
 from blixard.backups.catalog import delete_backups, list_backups
 from blixard.backups.manifest import label_of
@@ -17,7 +20,9 @@ from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.reconcile.backup.create import take_backup
+from blixard.reconcile.backup.backup_operation import backup_record, run_backup
+from blixard.reconcile.backup.create import BackupResult
+from blixard.reconcile.backup.operations import OperationRun, follow
 from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.quota import QuotaExceededError, within_quota
 from blixard.reconcile.outcomes import raise_if_refused
@@ -52,10 +57,14 @@ class ScheduledBackups:
         async with within_quota(
             ports, vm, store, backup, partial(_expiring_backup_ids, ports, schedule, vm)
         ):
-            result = await take_backup(
-                ports, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
+            record = replace(backup_record(vm, store, backup), schedule=schedule.name)
+            run: OperationRun[BackupResult] = ports.operations.start(
+                backup, partial(run_backup, ports, record)
             )
-        return result.warnings
+            async with aclosing(follow(run)) as updates:
+                async for _ in updates:
+                    pass
+        return run.task.result().warnings
 
     async def exists(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
         """Return whether the store has the backup with the given ID."""

@@ -44,6 +44,7 @@ def build_domain(
     """
     spec = record.spec
     buses = {disk.volume: disk.bus or None for disk in spec.disks}
+    original_names = record.drill.volumes if record.drill else {}
     return Domain(
         uuid=record.uuid,
         name=record.name,
@@ -68,7 +69,10 @@ def build_domain(
         graphics=spec.graphics,
         max_vcpus=spec.max_vcpus,
         max_memory_mib=spec.max_memory_mib,
-        disks=tuple(replace(disk, bus=buses.get(disk.name)) for disk in disks),
+        disks=tuple(
+            replace(disk, bus=buses.get(disk.name), original_name=original_names.get(disk.name, ""))
+            for disk in disks
+        ),
         cdrom=cdrom,
         platform=platform,
         disk_bus=spec.disk_bus,
@@ -83,6 +87,7 @@ def build_domain(
         drivers=drivers,
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
+        links_down=bool(record.drill),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
             disk_iops=spec.disk_limit_iops,

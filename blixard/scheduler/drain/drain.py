@@ -48,7 +48,10 @@ def vms_to_drain(state: ClusterState, node: str, *, all_vms: bool = False) -> li
         for migration in state.operations.values()
         if not migration.ended and migration.target == node and migration.vm in state.vms
     ]
-    by_uuid = {vm.uuid: vm for vm in (*state.vms_on(node), *incoming) if not vm.deleting}
+    # A restore drill ends when its node is cordoned, so its temporary VM need not migrate.
+    by_uuid = {
+        vm.uuid: vm for vm in (*state.vms_on(node), *incoming) if not (vm.deleting or vm.drill)
+    }
     leaving = (as_settled(vm) for vm in by_uuid.values() if all_vms or is_on(vm))
     return sorted(leaving, key=hardest_first_key)
 

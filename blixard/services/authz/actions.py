@@ -44,6 +44,7 @@ GET_IMAGE = "VmImageService/GetVmImage"
 """A caller needs permission for this method to read an image or to create a VM from it."""
 UPLOAD_IMAGE = "VmImageService/UploadVmImage"
 TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
+DRILL_BACKUP = "VmService/DrillVmBackup"
 CREATE_VM = "VmService/CreateVm"
 """Forbidding this method also forbids creating a VM by cloning, importing or adopting."""
 
@@ -267,8 +268,9 @@ def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -
     """
     yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
     methods = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
+    drills = (DRILL_BACKUP,) if body.spec.drill else ()
     for vm in covered_vms(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
-        yield from (Action(method, resource_of(vm), implied=True) for method in methods)
+        yield from (Action(method, resource_of(vm), implied=True) for method in (*methods, *drills))
 
 
 def _put_security_group_actions(
@@ -403,6 +405,8 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
             # and a restore must not be a way to remove such a label.
             if labels != backup.labels:
                 yield Action("VmService/UpdateVm", recorded, implied=True)
+        if isinstance(request, r.DrillVmBackupRequest):
+            yield Action("VmService/RestoreVm", recorded, implied=True)
         reads_files = isinstance(request, r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest)
         if isinstance(
             request, r.RestoreVmDiskRequest | r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest

@@ -7,7 +7,7 @@ the old files with the restored files (see `blixard.reconcile.vm.restore`).
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
 
@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Manifest
 from blixard.backups.packs import CorruptDataError
-from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationKind
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
 from blixard.model.replicated.commands import POOL_RESTORES_LEVEL
 from blixard.model.replicated.records import Outcome, VmRecord
@@ -27,9 +27,17 @@ from blixard.model.replicated.secret import user_data_of
 from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
+from blixard.reconcile.backup.operations import OperationRun
 from blixard.security import secretbox
 from blixard.services.backup.fencing import Fence, fence_for_restore
 from blixard.services.backup.jobs import track_restore
+from blixard.services.backup.operations import (
+    RestoreSteps,
+    call_key,
+    check_detach,
+    progress_items,
+    restore_record,
+)
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.restore_plan import RestorePlan
 from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
@@ -37,7 +45,6 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm, policy_labels
 from blixard.services.images.orphan_sweep import ImportTracker
-from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.importing.register import created_vm
 from blixard.services.views import records as views
 
@@ -61,6 +68,7 @@ class RestoreService:
             yield r.RestoreVmProgress(vm=vm, backup=stored_outcome.memo.decode())
             return
         ctx.check_level(POOL_RESTORES_LEVEL if request.pool else BACKUPS_LEVEL)
+        check_detach(ctx, detach=request.detach)
         target = (
             ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
         )
@@ -71,21 +79,24 @@ class RestoreService:
         fence = await fence_for_restore(ctx, request)
         name = request.new_name or request.name
         tenant = target.owner if target else request.tenant or backup.tenant
+        record = restore_record(ctx, OperationKind.RESTORE_VM, backup, name=name, tenant=tenant)
 
-        async def restore(progress: ProgressListener) -> r.RestoreVmProgress:
-            with track_restore(ctx, backup, name, tenant, progress) as on_progress:
-                return await self._restore(ctx, request, backup, fence, target, on_progress)
+        async def restore(run: OperationRun[r.RestoreVmProgress]) -> r.RestoreVmProgress:
+            try:
+                with track_restore(ctx, backup, name, tenant, run.on_progress) as on_progress:
+                    steps = RestoreSteps.of(ctx, run, record, on_progress)
+                    last = await self._restore(ctx, request, backup, fence, target, steps)
+            except CorruptDataError as error:
+                raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+            run.notes = (*last.warnings, *warnings)
+            return replace(last, warnings=run.notes, operation=run.operation)
 
-        items = run_with_progress(restore, name=f"restore {backup.name}", total_bytes=0)
-        try:
-            async with aclosing(items):
-                async for item in items:
-                    if isinstance(item, TaskResult):
-                        yield replace(item.result, warnings=(*item.result.warnings, *warnings))
-                    else:
-                        yield r.RestoreVmProgress(done_bytes=item[0], total_bytes=item[1])
-        except CorruptDataError as error:
-            raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+        run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)
+        items = progress_items(run, r.RestoreVmProgress, detach=request.detach)
+        async with aclosing(items):
+            async for item in items:
+                yield item
+        yield run.task.result()
 
     async def _restore(
         self,
@@ -94,13 +105,13 @@ class RestoreService:
         backup: VmBackup,
         fence: Fence | None,
         target: VmRecord | None,
-        progress: ProgressListener,
+        steps: RestoreSteps,
     ) -> r.RestoreVmProgress:
         node_ctx = ctx.node_ctx
         async with node_ctx.backups.open_store(backup.store) as handle:
             manifest = await read_manifest(handle, backup)
             spec = replace(
-                _decode_spec(manifest),
+                decode_spec(manifest),
                 user_data=await _decrypt_user_data(node_ctx, request, manifest),
             )
             labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
@@ -110,7 +121,7 @@ class RestoreService:
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
             writer = RestoreWriter(
-                node_ctx, handle, manifest.body, progress, restore_plan.disk_pools
+                node_ctx, handle, manifest.body, steps.progress, restore_plan.disk_pools
             )
             await writer.check()
             if request.dry_run:
@@ -119,15 +130,20 @@ class RestoreService:
                     uuid="" if restore_plan.is_new else restore_plan.uuid,
                 )
                 return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=restore_plan.warnings)
+            await steps.begin()
             async with self._import_tracker.track_import():
-                outcome = await _write_and_commit(ctx, restore_plan, writer)
+                outcome = await write_and_commit(ctx, restore_plan, writer, steps.before_commit)
         vm = created_vm(node_ctx, outcome, planned_vm.name)
         return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=restore_plan.warnings)
 
 
-async def _write_and_commit(
-    ctx: CallContext, restore_plan: RestorePlan, writer: RestoreWriter
+async def write_and_commit(
+    ctx: CallContext,
+    restore_plan: RestorePlan,
+    writer: RestoreWriter,
+    before_commit: Callable[[], Awaitable[None]],
 ) -> Outcome:
+    """Write the VM's files, and commit the command that records the VM."""
     node_ctx = ctx.node_ctx
     stored = await writer.import_image()
     async with (
@@ -135,6 +151,7 @@ async def _write_and_commit(
         stage_restore(node_ctx, restore_plan.staging_id) as stage,
     ):
         await writer.write_disks(stage.staging, restore_plan.volume_uuids, restore_plan.spec)
+        await before_commit()
         memo = restore_plan.backup.id.encode()
         outcome = await stage.commit(
             partial(
@@ -183,7 +200,11 @@ def _check_same_target(
         )
 
 
-def _decode_spec(manifest: Manifest) -> VmSpec:
+def decode_spec(manifest: Manifest) -> VmSpec:
+    """Return the spec of a backup's VM.
+
+    :raises CorruptDataError: if this version cannot use the spec.
+    """
     try:
         spec = msgspec.convert(manifest.body.spec, VmSpec)
     except msgspec.ValidationError as error:

@@ -14,9 +14,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups.packs import CorruptDataError
-from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.operation import OperationKind
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
@@ -24,8 +24,16 @@ from blixard.model.replicated.records import Outcome
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB, Volume, VolumeRecord
+from blixard.reconcile.backup.operations import OperationRun
 from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.jobs import track_restore
+from blixard.services.backup.operations import (
+    RestoreSteps,
+    call_key,
+    check_detach,
+    progress_items,
+    restore_record,
+)
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.selection import (
     damaged_backup_error,
@@ -37,7 +45,6 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.orphan_sweep import ImportTracker
-from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.views import records as views
 from blixard.state.pools.disks import new_location
 
@@ -63,35 +70,44 @@ class VolumeRestoreService:
             )
             return
         ctx.check_level(c.INTEGRITY_LEVEL)
+        check_detach(ctx, detach=request.detach)
         ctx, backup, warnings = await select_backup(
             ctx, request.store, request.name, request.backup
         )
         ctx = _with_volume_tenant(ctx, request, backup)
+        assert isinstance(ctx.call.request, r.RestoreVmDiskRequest)
+        kind, tenant = OperationKind.RESTORE_DISK, ctx.call.request.tenant
+        record = replace(
+            restore_record(ctx, kind, backup, name=request.name, tenant=tenant),
+            volume=request.volume,
+        )
 
-        async def restore(progress: ProgressListener) -> Volume:
-            name, tenant = request.name, backup.tenant
-            with track_restore(ctx, backup, name, tenant, progress) as on_progress:
-                return await self._restore(ctx, request, backup, on_progress)
+        async def restore(run: OperationRun[Volume]) -> Volume:
+            run.notes = warnings
+            try:
+                with track_restore(
+                    ctx, backup, request.name, backup.tenant, run.on_progress
+                ) as on_progress:
+                    steps = RestoreSteps.of(ctx, run, record, on_progress)
+                    return await self._restore(ctx, request, backup, steps)
+            except CorruptDataError as error:
+                raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
 
-        items = run_with_progress(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
-        try:
-            async with aclosing(items):
-                async for item in items:
-                    if isinstance(item, TaskResult):
-                        yield r.RestoreVmDiskProgress(
-                            volume=item.result, backup=backup.id, warnings=warnings
-                        )
-                    else:
-                        yield r.RestoreVmDiskProgress(done_bytes=item[0], total_bytes=item[1])
-        except CorruptDataError as error:
-            raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+        run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)
+        items = progress_items(run, r.RestoreVmDiskProgress, detach=request.detach)
+        async with aclosing(items):
+            async for item in items:
+                yield item
+        yield r.RestoreVmDiskProgress(
+            volume=run.task.result(), backup=backup.id, warnings=warnings, operation=run.operation
+        )
 
     async def _restore(
         self,
         ctx: CallContext,
         request: r.RestoreVmDiskRequest,
         backup: VmBackup,
-        progress: ProgressListener,
+        steps: RestoreSteps,
     ) -> Volume:
         node_ctx, pool = ctx.node_ctx, stored_pool_name(request.pool)
         if pool:
@@ -113,10 +129,11 @@ class VolumeRestoreService:
                     Code.ALREADY_EXISTS, message, field="volume", reason=Reason.NAME_IN_USE
                 )
             planned_volume = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
-            writer = RestoreWriter(node_ctx, handle, body, progress, [pool])
+            writer = RestoreWriter(node_ctx, handle, body, steps.progress, [pool])
             await writer.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
                 return replace(views.volume(planned_volume, None), uuid="")
+            await steps.begin()
             async with stage_restore(node_ctx, generate_uuid(node_ctx.random)) as stage:
                 if request.disk:
                     await writer.write_volume(stage.staging, record.uuid, content, pool)
@@ -126,6 +143,7 @@ class VolumeRestoreService:
                     # The volume now has its own copy of the image's data. Request a cleanup of the
                     # image store, which removes the image unless a record refers to it.
                     await self._import_tracker.on_record_deleted()
+                await steps.before_commit()
                 await stage.commit(partial(_commit, ctx, record, backup))
                 await stage.keep_only_volumes()
         return _volume_view(node_ctx, record.name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
+from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.replicated import commands as c
 from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.syntax import validate as v
@@ -10,10 +11,12 @@ from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS, FILE_PATH
 from blixard.services.backup import jobs, schedules, service, single_files
+from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
+from blixard.services.validation import drills as drill_checks
 from blixard.services.validation import schedules as schedule_checks
 from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
 
@@ -75,6 +78,18 @@ RPCS = (
             "volume": VM_NAME,
         },
         level=c.INTEGRITY_LEVEL,
+    ),
+    Rpc(
+        r.DrillVmBackupRequest,
+        bound(DrillService, lambda s: s.drill_vm_backup),
+        {
+            **_BACKUP_FILTER,
+            **NAME,
+            **drill_checks.CHECKS,
+            "backup": optional(BACKUP_ID),
+            "pool": optional(VM_NAME),
+        },
+        level=DRILLS_LEVEL,
     ),
     Rpc(
         r.BrowseVmBackupRequest,

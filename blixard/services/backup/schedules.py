@@ -12,6 +12,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.backups.catalog import delete_backups, list_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
+from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
@@ -62,6 +63,8 @@ async def set_backup_schedule(
     author had requested them.
     """
     ctx.check_level(SCHEDULES_LEVEL)
+    if request.spec.drill:
+        ctx.check_level(DRILLS_LEVEL)
     name, mask = request.spec.name, request.update_mask
     given = await in_thread(lambda: normalize_spec(request.spec))
     existing = ctx.node_ctx.state.schedules.get(name)

@@ -7,17 +7,20 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import aclosing
 from functools import partial
 
+from msgspec.structs import replace
+
 from blixard.backups.catalog import damage_warnings, delete_backups, find_backups, with_damage
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
-from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
 from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
 from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
-from blixard.reconcile.backup.create import BackupResult, VmMigratedError, take_backup
+from blixard.reconcile.backup.backup_operation import backup_record, run_backup
+from blixard.reconcile.backup.create import BackupResult, VmMigratedError
+from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.backup.quota import within_quota
 from blixard.scheduler.backup.choice import choose_for_replacement
 from blixard.services.backup.access import (
@@ -31,9 +34,11 @@ from blixard.services.backup.access import (
     with_backups,
     with_unreadable,
 )
+from blixard.services.backup.operations import check_detach, progress_items
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
+from blixard.services.views.backup_operations import with_drill_result
 from blixard.state.cluster import ClusterState
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -47,6 +52,7 @@ async def backup_vm(
     """
     node_ctx, call_id = ctx.node_ctx, ctx.call.request_id
     ctx.check_level(BACKUPS_LEVEL)
+    check_detach(ctx, detach=request.detach)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
     if ctx.stored_outcome() is not None:
         listing = await find_backups(node_ctx.backups, request.store, lambda label: label.id == id_)
@@ -55,34 +61,34 @@ async def backup_vm(
         yield r.BackupVmProgress(backup=listing.backups[0])
         return
     vm = node_ctx.vm(request.name)
+    if vm.drill:
+        message = f"VM {vm.name} is the temporary VM of a restore drill, and has no data of its own"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="name")
     if reason := streaming_blocker(vm):
         yield r.BackupVmProgress(warnings=(reason,))
 
-    async def take(progress: ProgressListener) -> BackupResult:
-        async with within_quota(node_ctx.backup_ports, vm, request.store, id_):
-            return await take_backup(
-                node_ctx.backup_ports,
-                vm.uuid,
-                store=request.store,
-                backup_id=id_,
-                full=request.full,
-                progress=progress,
-            )
+    ports = node_ctx.backup_ports
+    store = ports.stores.resolve_name(request.store)
+    record = replace(backup_record(vm, store, id_), full=request.full, detached=request.detach)
 
+    async def take(run: OperationRun[BackupResult]) -> BackupResult:
+        async with within_quota(ports, vm, store, id_):
+            return await run_backup(ports, record, run, ctx.commit_preliminary)
+
+    run = ports.operations.start(id_, take)
     try:
-        async with aclosing(
-            run_with_progress(take, name=f"back up {vm.name}", total_bytes=0)
-        ) as items:
+        items = progress_items(run, r.BackupVmProgress, detach=request.detach)
+        async with aclosing(items):
             async for item in items:
-                if not isinstance(item, TaskResult):
-                    yield r.BackupVmProgress(done_bytes=item[0], total_bytes=item[1])
-                    continue
-                backup, warnings = item.result
-                await ctx.commit(partial(_audit_backup_decision, backup))
-                read = backup.read_bytes
-                yield r.BackupVmProgress(read, read, backup=backup, warnings=warnings)
+                yield item
+        backup, warnings = run.task.result()
     except VmMigratedError as moved:
-        yield r.BackupVmProgress(moved_to=moved.node)
+        yield r.BackupVmProgress(moved_to=moved.node, operation=run.operation)
+        return
+    if not request.detach:
+        await ctx.commit(partial(_audit_backup_decision, backup))
+    read = backup.read_bytes
+    yield r.BackupVmProgress(read, read, backup, warnings, operation=run.operation)
 
 
 async def list_vm_backups(
@@ -117,7 +123,7 @@ async def list_vm_backups(
     )
     backups = await with_damage(ctx.node_ctx.backups, backups, store=request.store)
     return r.ListVmBackupsReply(
-        backups=backups,
+        backups=tuple(with_drill_result(state, backup) for backup in backups),
         next_page_token=token,
         warnings=(*(() if request.page_token else warnings), *damage_warnings(backups)),
         cluster_id=state.cluster_id,

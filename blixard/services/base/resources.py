@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.operation import OperationRecord
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import VmSpec
@@ -55,6 +56,8 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     requested_tenant = getattr(call.request, "tenant", "")
     if record is None and (operation := _named_operation(call, state)) is not None:
         requested_tenant = operation.owner  # the operation's VM was deleted
+    if record is None and (backup_operation := _named_backup_operation(call, state)) is not None:
+        requested_tenant = backup_operation.tenant
     volumes = _newly_attached_volumes(state, call.request, record)
     if record is None and (source := _clone_source(state, call.request)) is not None:
         labels = _request_labels(call.request) or policy_labels(source.spec.labels)
@@ -90,6 +93,12 @@ def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
     if call.method.resource is not ResourceKind.OPERATION:
         return None
     return state.operations.get(getattr(call.request, "id", ""))
+
+
+def _named_backup_operation(call: Call, state: ClusterState) -> BackupOperationRecord | None:
+    if call.method.resource is not ResourceKind.OPERATION:
+        return None
+    return state.backup_operations.get(getattr(call.request, "id", ""))
 
 
 def needs_backup_lookup(call: Call, state: ClusterState) -> bool:
@@ -172,6 +181,8 @@ def resource_of(record: Record) -> Resource:
         return Resource(kind="image", name=record.key, tenant=record.owner)
     if isinstance(record, VolumeRecord):
         return Resource(kind="volume", name=record.name, tenant=record.owner, node=record.node)
+    if drill := record.drill:  # The temporary VM holds the data of the VM that was backed up.
+        return Resource("vm", drill.name, record.owner, record.node, policy_labels(drill.labels))
     return Resource(
         kind="vm",
         name=record.name,
@@ -317,6 +328,11 @@ def uses_node_ssh_key(request: Any) -> bool:
 
 def _find_operation_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     """Return the VM of an operation, which is the resource to authorize."""
+    if (backup_operation := state.backup_operations.get(getattr(request, "id", ""))) is not None:
+        # A copy that is being restored does not exist yet, so the backup's VM stands for it.
+        vm = state.vm(backup_operation.name) or current_vm(state, backup_operation.vm)
+        is_same_tenant = vm is not None and vm.owner == backup_operation.tenant
+        return "vm", backup_operation.name, vm if is_same_tenant else None
     operation = state.operations.get(getattr(request, "id", ""))
     return (
         ("vm", "", None)

@@ -1,10 +1,10 @@
-"""Implements MigrateVm, and OperationService, which reports on and controls migrations."""
+"""Implements MigrateVm, and OperationService, which reports on and controls operations."""
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterator
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationRecord, Progress
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_operations import BackupOperationRecord, CancelBackupOperation
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.ha.remedies import plan_migration_or_advise
@@ -29,12 +30,15 @@ from blixard.services.migration.estimate import (
     with_data_path,
     with_estimate,
 )
+from blixard.services.views.backup_operations import backup_operation_view
 from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import capacity
 
 CLEANUP_WAIT_SECONDS = 5.0
+
+AnyRecord = OperationRecord | BackupOperationRecord
 
 
 async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.MigrateVmReply:
@@ -116,22 +120,42 @@ async def list_operations(
     """
     state = ctx.node_ctx.state
     vm = state.vm(request.vm_name)
-    matching = (
+    matching: list[AnyRecord] = [
         operation
         for operation in reversed(state.operations_sorted())
         if (operation.vm == vm.uuid if vm else request.vm_name in {"", operation.name})
         and request.node in {"", operation.source, operation.target}
         and request.tenant in {"", operation.owner}
         and not (request.running and operation.ended)
-    )
+    ]
+    if request.with_backups:
+        matching += _matching_backup_operations(state, request)
+        matching.sort(key=lambda operation: (operation.created_at_ms, operation.id), reverse=True)
     page, token = paginate(
         matching,
         request,
         lambda operation: ("", operation.created_at_ms, operation.id),
         descending=True,
     )
-    operations = tuple(operation_view(operation, state) for operation in page)
+    operations = tuple(_view(operation, state) for operation in page)
     return r.ListOperationsReply(operations=operations, next_page_token=token)
+
+
+def _matching_backup_operations(
+    state: ClusterState, request: r.ListOperationsRequest
+) -> Iterator[BackupOperationRecord]:
+    vm = state.vm(request.vm_name)
+    for operation in state.backup_operations.values():
+        if (
+            (
+                request.vm_name in {"", operation.name}
+                or (vm is not None and vm.uuid == operation.vm)
+            )
+            and request.node in {"", operation.node}
+            and request.tenant in {"", operation.tenant}
+            and not (request.running and operation.ended)
+        ):
+            yield operation
 
 
 async def get_operation(ctx: CallContext, request: r.GetOperationRequest) -> r.OperationReply:
@@ -145,7 +169,7 @@ async def get_operation(ctx: CallContext, request: r.GetOperationRequest) -> r.O
                         break
         except TimeoutError as error:
             record = _require_operation(node_ctx.state, request.id)
-            message = operation_view(record, node_ctx.state).message
+            message = _view(record, node_ctx.state).message
             detail = f" ({message})" if message else ""
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
@@ -164,7 +188,7 @@ async def follow_operation(
         current = _require_operation(ctx.node_ctx.state, request.id)
         # Compare views and not records, because the view of a multi-VM operation includes the
         # progress of its migrations.
-        if (view := operation_view(current, ctx.node_ctx.state)) != last:
+        if (view := _view(current, ctx.node_ctx.state)) != last:
             yield r.OperationReply(operation=view)
             last = view
         if current.ended:
@@ -175,7 +199,8 @@ async def cancel_operation(ctx: CallContext, request: r.CancelOperationRequest) 
     """Request cancellation of an operation."""
 
     def decide(state: ClusterState) -> Decision:
-        _require_operation(state, request.id)
+        if isinstance(_require_operation(state, request.id), BackupOperationRecord):
+            return Decision(body=CancelBackupOperation(id=request.id))
         return Decision(body=c.CancelOperation(id=request.id))
 
     await ctx.commit(decide)
@@ -188,7 +213,7 @@ async def resolve_operation(
     """Resume a migrating VM on the target node after the source node has failed."""
 
     def decide(state: ClusterState) -> Decision:
-        _require_operation(state, request.id)
+        _require_migration(state, request.id)
         return Decision(body=c.ResolveOperation(id=request.id))
 
     await ctx.commit(decide)
@@ -202,7 +227,7 @@ async def admit_migration(
 
     Only the source node may call this method.
     """
-    record = _require_operation(ctx.node_ctx.state, request.id)
+    record = _require_migration(ctx.node_ctx.state, request.id)
     if record.source != ctx.call.entry_node or record.target != ctx.node_ctx.node:
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -249,13 +274,25 @@ async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) 
 
 
 def _reply(state: ClusterState, operation_id: str) -> r.OperationReply:
-    return r.OperationReply(
-        operation=operation_view(_require_operation(state, operation_id), state)
-    )
+    return r.OperationReply(operation=_view(_require_operation(state, operation_id), state))
 
 
-def _require_operation(state: ClusterState, operation_id: str) -> OperationRecord:
-    record = state.operations.get(operation_id)
+def _view(record: AnyRecord, state: ClusterState) -> Operation:
+    if isinstance(record, BackupOperationRecord):
+        return backup_operation_view(record)
+    return operation_view(record, state)
+
+
+def _require_migration(state: ClusterState, operation_id: str) -> OperationRecord:
+    record = _require_operation(state, operation_id)
+    if isinstance(record, BackupOperationRecord):
+        message = f"operation {operation_id} is not a migration"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="id")
+    return record
+
+
+def _require_operation(state: ClusterState, operation_id: str) -> AnyRecord:
+    record = state.operations.get(operation_id) or state.backup_operations.get(operation_id)
     if record is None:
         raise BlixardError(
             Code.NOT_FOUND,

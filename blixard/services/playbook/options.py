@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from blixard.model.drill import DrillSchedule
 from blixard.model.forward import LOOPBACK, Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.image import ImageFormat, Placing
@@ -66,6 +67,8 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (BackupScheduleSpec, "all_vms"): ("all", _plain),
     (BackupScheduleSpec, "every_seconds"): ("every", duration),
     (DiskSpec, "size_mib"): ("size", size),
+    (DrillSchedule, "every_seconds"): ("every", duration),
+    (DrillSchedule, "timeout_seconds"): ("boot_timeout", duration),
     (PlacementRules, "memory_per_mille"): ("memory_overcommit", lambda value: value / 1000),
     (PlacementRules, "cpus_per_mille"): ("cpu_overcommit", lambda value: value / 1000),
     (PlacementRules, "host_memory_mib"): ("host_memory", size),

@@ -99,7 +99,9 @@ def _owners(state: ClusterState, caller_tenants: Collection[str]) -> dict[Sectio
         },
         Section.IMAGES: {key: image.owner for key, image in state.images.items()},
         Section.VOLUMES: {
-            name: volume.owner for name, volume in state.volumes.items() if not volume.deleting
+            name: volume.owner
+            for name, volume in state.volumes.items()
+            if not (volume.deleting or _is_temporary(state, name))
         },
         Section.SCHEDULES: {name: schedule.tenant for name, schedule in state.schedules.items()},
         Section.QUOTAS: {tenant: tenant for tenant in state.quotas},
@@ -113,12 +115,20 @@ def _owners(state: ClusterState, caller_tenants: Collection[str]) -> dict[Sectio
     }
 
 
+def _is_temporary(state: ClusterState, volume: str) -> bool:
+    """Return whether a volume belongs to the temporary VM of a restore drill."""
+    vm = state.vm_by_volume(volume)
+    return vm is not None and bool(vm.drill)
+
+
 def _select_vms(state: ClusterState, request: ExportPlaybookRequest) -> list[VmRecord]:
     names = set(request.vms)
     vms = [
         vm
         for vm in state.vms_sorted()
-        if not vm.deleting and request.tenant in {"", vm.owner} and (not names or vm.name in names)
+        if not (vm.deleting or vm.drill)
+        and request.tenant in {"", vm.owner}
+        and (not names or vm.name in names)
     ]
     if missing := names - {vm.name for vm in vms}:
         scope = f" in tenant {request.tenant}" if request.tenant else ""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems import (
+    backup_operations,
     backups,
     certificates,
     networks,
@@ -55,6 +56,8 @@ _STATE_RULES: tuple[_Rule, ...] = (
     backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
+    backup_operations.failed_drills,
+    backup_operations.recent_failures,
 )
 _TENANT_RULES = frozenset[_Rule](
     {
@@ -69,6 +72,8 @@ _TENANT_RULES = frozenset[_Rule](
         operations.waiting_migrations,
         operations.recent_failures,
         backups.failing_schedules,
+        backup_operations.failed_drills,
+        backup_operations.recent_failures,
     }
 )
 """The rules that run for a tenant. Each of them reveals only what the tenant can list anyway."""

@@ -83,6 +83,8 @@ def all_vms(facts: Facts) -> Iterator[Problem]:
 def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
     state, has_ha = facts.state, vm.spec.ha is HaMode.RESTART
     is_unreachable = unreachable_since(state, vm.node)
+    if vm.drill:  # the drill reports the failures of its temporary VM
+        return
     if vm.deleting:
         if is_unreachable:
             yield ProblemKind.VM_DELETION_WAITING

@@ -13,8 +13,9 @@ from blixard.model.errors import invalid
 from blixard.model.syntax import times_of_day
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.parse import SpellingError
-from blixard.model.syntax.rule import Rule, check_fields, optional
+from blixard.model.syntax.rule import Rule, check_fields, if_given, optional
 from blixard.model.vm_fields import BY_NAME
+from blixard.services.validation import drills
 
 _TEXT_MAX = 256
 _VM_SELECTOR_FIELDS = ("vms", "labels", "all_vms")
@@ -58,6 +59,7 @@ def _nested_rule(rules: Mapping[str, Rule]) -> Rule:
 _COUNT = Rule(_check_count, {"minimum": 0, "maximum": s.KEEP_MAX})
 _INTERVAL = Rule(_check_interval, {"minimum": s.EVERY_SECONDS_MIN, "maximum": s.EVERY_SECONDS_MAX})
 RETENTION = dict.fromkeys(s.Retention.__struct_fields__, _COUNT)
+DRILL = {"every_seconds": _INTERVAL, **drills.CHECKS}
 SPEC = {
     "name": v.VM_NAME,
     "vms": _list_rule(s.NAMED_VMS_MAX, v.VM_NAME),
@@ -68,6 +70,7 @@ SPEC = {
     "weekdays": _list_rule(len(times_of_day.WEEKDAYS), v.line(_TEXT_MAX)),
     "time_zone": v.line(_TEXT_MAX),
     "keep": _nested_rule(RETENTION),
+    "drill": if_given(_nested_rule(DRILL)),
 }
 SCHEDULE = _nested_rule(SPEC)._replace(required=True)
 MASK = Rule(_check_mask, {"items": {"type": "string", "enum": sorted(_MASKABLE)}})

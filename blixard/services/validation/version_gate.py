@@ -13,11 +13,14 @@ from collections.abc import Iterator
 
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.requests import CreateVmRequest
+from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
@@ -45,6 +48,7 @@ _FIELD_LEVELS = {
     "pool": c.POOLS_LEVEL,
     "expect_revision": REVISIONS_LEVEL,
     "wait_for_move": LIVE_CHANGES_LEVEL,
+    "detach": BACKUP_OPERATIONS_LEVEL,
 }
 _CHANGE_CONDITIONS = {WaitCondition.UPDATED, WaitCondition.DISKS_MOVED, WaitCondition.APPLIED}
 
@@ -74,6 +78,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL
     spec = getattr(request, "spec", None)
+    if isinstance(spec, BackupScheduleSpec) and spec.drill:
+        yield "spec.drill", DRILLS_LEVEL
     if isinstance(spec, SecurityGroupSpec):
         yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
     if not isinstance(spec, VmSpec):

@@ -140,6 +140,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         tenant=record.owner,
         platform=record.platform or 0,
         home=record.home or "",
+        drill=record.drill.operation if record.drill else "",
     )
 
 

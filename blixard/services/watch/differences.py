@@ -102,6 +102,8 @@ def _ha(state: ClusterState) -> tuple[object, ...]:
 _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "tokens": lambda state: (state.tokens,),
     "enrolments": lambda state: (state.enrolments,),
+    "backup_operations": lambda state: (state.backup_operations,),
+    "drills": lambda state: (state.drills,),
     "policies": lambda state: (state.policies,),
     "quotas": lambda state: (state.quotas,),
     "schedules": lambda state: (state.schedules, state.runs),

@@ -27,6 +27,8 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's disks cannot be replaced from a backup now, or '' if they can."""
     if reason := permits.busy_message(state, vm) or clones.pending_clone_blocker(state, vm):
         return reason
+    if vm.drill is not UNSET:
+        return f"VM {vm.name} is the temporary VM of a restore drill"
     if vm.state not in clones.OFF_STATES or vm.clone_of is not UNSET:
         return f"VM {vm.name} is {vm.state}: stop the VM before replacing its disks"
     if vm.kept_snapshots:

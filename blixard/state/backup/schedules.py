@@ -152,6 +152,8 @@ def end_run_audit_fields(before: ClusterState, command: c.Command, body: EndRun)
 def _audit_values(spec: BackupScheduleSpec) -> dict[str, str]:
     fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
     del fields["keep"]
+    # The drill's command may be sensitive, so only the interval is audited.
+    fields["drill"] = spec.drill.every_seconds if spec.drill else 0
     fields["labels"] = tuple(sorted(map("=".join, spec.labels.items())))
     return {name: _format_value(value) for name, value in fields.items()}
 

@@ -112,6 +112,8 @@ def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     """Return why the VM cannot migrate to `target` now, or ''. Capacity and CPU are not checked."""
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
+    if vm.drill is not UNSET:
+        return f"VM {vm.name} is the temporary VM of a restore drill"
     if reason := permits.busy_message(state, vm):
         return reason
     if target not in state.nodes:

@@ -20,6 +20,7 @@ from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
+from blixard.state.backup.drills import without_temporary_volumes
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
@@ -291,6 +292,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
+    state = without_temporary_volumes(state, vm)
     return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
 
 

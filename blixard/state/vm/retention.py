@@ -37,10 +37,13 @@ def set_retention(state: ClusterState, command: c.Command, body: SetVmRetention)
 
 
 def seconds_for(state: ClusterState, vm: VmRecord) -> int | UnsetType:
-    """Return how long a VM is retained if it is deleted now. An unfinished clone has no disk."""
+    """Return how long a VM is retained if it is deleted now.
+
+    An unfinished clone has no disk, and the temporary VM of a restore drill has no data of its own.
+    """
     if vm.deleting:
         return vm.retention_seconds
-    return UNSET if vm.clone_of else state.vm_retention_seconds or UNSET
+    return UNSET if vm.clone_of or vm.drill else state.vm_retention_seconds or UNSET
 
 
 def retained_snapshots(vm: VmRecord) -> tuple[SnapshotRecord, ...]:

@@ -19,7 +19,7 @@ from blixard.services.validation.networks import SPEC as NETWORK
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
 from blixard.services.validation.pools import SPEC as POOL
-from blixard.services.validation.schedules import RETENTION
+from blixard.services.validation.schedules import DRILL, RETENTION
 from blixard.services.validation.schedules import SPEC as SCHEDULE
 
 
@@ -53,6 +53,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "PoolSpec": POOL,
     "NetworkSpec": NETWORK,
     "Retention": RETENTION,
+    "DrillSchedule": DRILL,
     **{request.__name__: rules for request, rules in REQUEST_RULES.items()},
 }
 RULES = {(name, field): rule for name, rules in _TABLES.items() for field, rule in rules.items()}

@@ -49,7 +49,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
     set_disk_target(element, target, bus)
     if disk.read_only:
         SubElement(element, "readonly")
-    SubElement(element, "serial").text = disk_serial(disk.name)
+    SubElement(element, "serial").text = disk_serial(disk.original_name or disk.name)
     SubElement(element, "alias", name=_ALIAS + disk.name)
     return element
 

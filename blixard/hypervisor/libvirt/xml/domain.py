@@ -339,6 +339,8 @@ def _add_nics(devices: Element, domain: Domain, networks: NetworkTable) -> None:
             resolve_nic(nic, networks), nic.model, boot_rom=is_bootable or has_boot_roms(domain)
         )
         announce_mtu(element, networks)
+        if domain.links_down:
+            SubElement(element, "link", state="down")
         if is_bootable:
             set_boot_order(element, domain, BootDevice.NETWORK)
         devices.append(element)

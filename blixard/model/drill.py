@@ -1,0 +1,65 @@
+"""Types for restore drills.
+
+A restore drill restores a backup into a temporary VM whose network links are down, checks that the
+guest boots, and removes the VM.
+"""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+
+DRILLS_LEVEL = 20
+"""Feature level from which the state stores restore drills and their results."""
+DEFAULT_TIMEOUT_SECONDS = 300
+TIMEOUT_SECONDS_MAX = 6 * 3600
+
+
+class DrillResult(Value, frozen=True):
+    """The result of a restore drill of the backup with the ID `backup`, which began at `at_ms`.
+
+    `message` says why the drill failed; '' if it passed. `restore_ms` is how long the disks took to
+    restore. `boot_ms` is how long the guest then took to become ready; 0 if it never did.
+    """
+
+    backup: str = ""
+    store: str = ""
+    passed: bool = False
+    message: str = ""
+    at_ms: int = 0
+    restore_ms: int = 0
+    boot_ms: int = 0
+    operation: str = ""
+
+
+class DrillSchedule(Value, frozen=True):
+    """How often a backup schedule drills the backups of each VM, and what the drills check.
+
+    A new backup is drilled if the VM's last drill has failed, or is `every_seconds` old. The other
+    fields are as in DrillVmBackupRequest.
+    """
+
+    every_seconds: int = 0
+    console_text: str = ""
+    command: tuple[str, ...] = ()
+    timeout_seconds: int = 0
+
+
+class DrillOrigin(Value, frozen=True):
+    """Marks the temporary VM of the drill `operation`.
+
+    `name` and `labels` are those of the VM that was backed up. Policies see the temporary VM under
+    that name and with those labels, because both VMs hold the same data. `volumes` maps the name of
+    each temporary volume to its original name, from which the guest's disk serial is derived.
+    """
+
+    operation: str
+    name: str
+    labels: dict[str, str] = {}
+    volumes: dict[str, str] = {}
+
+
+class DrillHistory(Value, frozen=True):
+    """The latest drill results of the VM with the UUID `vm`, oldest first, one for each backup."""
+
+    vm: str
+    results: tuple[DrillResult, ...]

@@ -1,0 +1,91 @@
+"""Connects the calls that back up and restore to their operations."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from blixard.images.blobs.verify import ProgressListener
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationKind, OperationState
+from blixard.model.replicated.backup_operations import (
+    BACKUP_OPERATIONS_LEVEL,
+    BackupOperationRecord,
+)
+from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.backup.operations import OperationRun, follow, until_begun
+from blixard.services.base.context import CallContext
+from blixard.state.feature_levels import level_blocker
+
+ItemT = TypeVar("ItemT", r.BackupVmProgress, r.RestoreVmProgress, r.RestoreVmDiskProgress)
+
+
+class RestoreSteps(NamedTuple):
+    """How a restore reports to its operation.
+
+    `begin` follows the validation of the request. `before_commit` precedes the command that records
+    the restore, and raises BlixardError if the operation was cancelled.
+    """
+
+    begin: Callable[[], Awaitable[None]]
+    progress: ProgressListener
+    before_commit: Callable[[], Awaitable[None]]
+
+    @classmethod
+    def of(
+        cls,
+        ctx: CallContext,
+        run: OperationRun[Any],
+        record: BackupOperationRecord,
+        progress: ProgressListener,
+    ) -> RestoreSteps:
+        """Return the steps that report to `run`, whose operation is `record`."""
+        begin = partial(run.begin, record, ctx.commit_preliminary)
+        return cls(begin, progress, partial(run.advance, OperationState.COMPLETING))
+
+
+def check_detach(ctx: CallContext, *, detach: bool) -> None:
+    """Refuse `detach` while some nodes do not know backup operations."""
+    if detach and (reason := level_blocker(ctx.node_ctx.state, BACKUP_OPERATIONS_LEVEL)):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="detach")
+
+
+def call_key(ctx: CallContext) -> str:
+    """Return the key under which a retry of the call finds the call's running work."""
+    return f"{ctx.call.request_id} {ctx.digest()}"
+
+
+def restore_record(
+    ctx: CallContext, kind: OperationKind, backup: VmBackup, *, name: str, tenant: str
+) -> BackupOperationRecord:
+    """Return the record, without an ID, of an operation that reads a backup."""
+    return BackupOperationRecord(
+        id="",
+        kind=kind,
+        node=ctx.node_ctx.node,
+        name=name,
+        vm=backup.uuid,
+        tenant=tenant,
+        store=backup.store,
+        backup=backup.id,
+        detached=getattr(ctx.call.request, "detach", False),
+        request_id=ctx.call.request_id,
+    )
+
+
+async def progress_items(
+    run: OperationRun[Any], item: Callable[..., ItemT], *, detach: bool
+) -> AsyncGenerator[ItemT, None]:
+    """Yield the progress of a run until its task has ended.
+
+    With `detach`, the first item has the operation's ID, so that the caller can leave at once.
+    """
+    if detach:
+        await until_begun(run)
+        yield item(operation=run.operation)
+    async with aclosing(follow(run)) as updates:
+        async for done_bytes, total_bytes in updates:
+            yield item(done_bytes=done_bytes, total_bytes=total_bytes, operation=run.operation)

@@ -1,0 +1,106 @@
+"""Rules for the temporary VMs and the results of restore drills."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.drill import DrillHistory, DrillResult
+from blixard.model.errors import Code, Reason
+from blixard.model.operation import OperationKind, OperationState
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_operations import BackupOperationRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.placement import capacity
+from blixard.state.tables import vms as vm_table
+
+RESULTS_PER_VM = 12
+ABSENT_VMS_MAX = 1000
+"""The number of VMs whose results are retained although the cluster does not have these VMs."""
+
+
+def temporary_name(operation_id: str) -> str:
+    """Return the name of a drill's temporary VM."""
+    return f"drill-{operation_id}"
+
+
+def results_of(state: ClusterState, vm: str) -> tuple[DrillResult, ...]:
+    """Return the retained drill results of the VM with that UUID, oldest first."""
+    history = state.drills.get(vm)
+    return () if history is None else history.results
+
+
+def with_result(state: ClusterState, vm: str, result: DrillResult) -> ClusterState:
+    """Return the state with a new result, which replaces an earlier result of the same backup."""
+    others = (
+        old
+        for old in results_of(state, vm)
+        if (old.store, old.backup) != (result.store, result.backup)
+    )
+    table = state.drills.insert(vm, DrillHistory(vm, (*others, result)[-RESULTS_PER_VM:]))
+    absent = sorted(
+        (history.results[-1].at_ms, uuid)
+        for uuid, history in table.items()
+        if uuid not in state.vms
+    )
+    for _, uuid in absent[:-ABSENT_VMS_MAX]:
+        table = table.remove(uuid)
+    return replace(state, drills=table)
+
+
+def without_temporary_vm(state: ClusterState, operation: BackupOperationRecord) -> ClusterState:
+    """Return the state in which the operation's temporary VM, if any, is marked for deletion."""
+    is_drill = operation.kind is OperationKind.DRILL_BACKUP
+    vm = state.vm(temporary_name(operation.id)) if is_drill else None
+    if vm is None or vm.drill is UNSET or vm.deleting:
+        return state
+    return vm_table.put(
+        state, replace(vm, deleting=True, stop_force=True, revision=vm.revision + 1)
+    )
+
+
+def without_temporary_volumes(state: ClusterState, vm: VmRecord) -> ClusterState:
+    """Return the state in which the volumes of a drill's temporary VM are marked for deletion."""
+    if vm.drill is UNSET:
+        return state
+    volumes = state.volumes
+    for old in filter(None, map(volumes.get, vm.drill.volumes)):
+        volumes = volumes.insert(old.name, replace(old, deleting=True, revision=old.revision + 1))
+    return replace(state, volumes=volumes)
+
+
+def check(state: ClusterState, body: c.Body) -> None:
+    """Check a command that creates a drill's temporary VM, or that acts on such a VM.
+
+    :raises Refused: if the VM could outlive its drill, leave its isolation, or use the capacity
+        that is reserved for failovers.
+    """
+    match body:
+        case c.ImportVm() if body.vm.drill is not UNSET:
+            _check_new_vm(state, body.vm, body.vm.drill.operation)
+        case c.ChangeVm() | c.CreateVmSnapshot():
+            _check_not_temporary(state, body.uuid)
+        case c.CreateVm() if body.vm.clone_of is not UNSET:
+            _check_not_temporary(state, body.vm.clone_of)
+
+
+def _check_new_vm(state: ClusterState, vm: VmRecord, operation_id: str) -> None:
+    operation = state.backup_operations.get(operation_id)
+    # There is no operation yet while a drill is planned.
+    if operation is not None and (operation.ended or operation.state is OperationState.COMPLETING):
+        raise Refused(Code.FAILED_PRECONDITION, f"restore drill {operation_id} has ended")
+    # Unlike other VMs, a drill also respects the limits of a cluster that does not enforce them.
+    if reason := capacity.capacity_blocker(state, vm.node, vm, on=True):
+        raise Refused(Code.RESOURCE_EXHAUSTED, reason, field="node", reason=Reason.NODE_FULL)
+
+
+def _check_not_temporary(state: ClusterState, uuid: str) -> None:
+    if (vm := state.vms.get(uuid)) is not None and vm.drill is not UNSET:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is the temporary VM of a restore drill: to work with the backup, run "
+            f"'blixard vm backup restore {vm.drill.name} --name NAME'",
+            field="name",
+        )
