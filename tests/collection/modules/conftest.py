@@ -13,6 +13,7 @@ from ansible_collections.blixard.core.plugins.module_utils import (
     _argspec,
     _audit,
     _backup,
+    _backup_drill,
     _backup_schedule,
     _bmc,
     _cluster,
@@ -58,6 +59,7 @@ SPECS: dict[str, dict[str, Any]] = {
 _MODULES: dict[str, Task] = {
     "audit_info": lambda client, params, _check: _audit.info(client, params),
     "backup": _backup.ensure,
+    "backup_drill": _backup_drill.ensure,
     "backup_info": lambda client, params, _check: _backup.info(client, params),
     "backup_schedule": _backup_schedule.ensure,
     "bmc": _bmc.ensure,

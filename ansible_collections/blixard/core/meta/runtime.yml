@@ -5,6 +5,7 @@ action_groups:
   all:
     - blixard_audit_info
     - blixard_backup
+    - blixard_backup_drill
     - blixard_backup_info
     - blixard_backup_schedule
     - blixard_bmc
@@ -62,6 +63,8 @@ plugin_routing:
       redirect: blixard.core.blixard_audit_info
     backup:
       redirect: blixard.core.blixard_backup
+    backup_drill:
+      redirect: blixard.core.blixard_backup_drill
     backup_info:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:
@@ -165,6 +168,8 @@ plugin_routing:
       redirect: blixard.core.blixard_audit_info
     backup:
       redirect: blixard.core.blixard_backup
+    backup_drill:
+      redirect: blixard.core.blixard_backup_drill
     backup_info:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:

@@ -275,7 +275,8 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         try:
             if "vms" in include:
                 filters = {name: self.get_option(name) for name in API_FILTERS}
-                seen["vms"] = _vm.info(client, dict(filters, name=None))["vms"]
+                # The temporary VM of a restore drill has no network, and is gone within minutes.
+                seen["vms"] = [vm for vm in _vm.info(client, dict(filters, name=None))["vms"] if not vm.get("drill")]
             if "nodes" in include:
                 seen["nodes"] = _nodes.info(client, {"name": None, "include_witness": False, "wait": False, "wait_timeout": 0})["nodes"]
         finally:

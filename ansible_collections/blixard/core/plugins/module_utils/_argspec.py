@@ -65,6 +65,7 @@ BACKUP = _spec(
         ("host_is_off", True, ("from_node",)),
     ],
 )
+BACKUP_DRILL = _spec("blixard_backup_drill")
 BACKUP_INFO = _spec("blixard_backup_info")
 BACKUP_SCHEDULE = _spec("blixard_backup_schedule")
 BMC = _spec("blixard_bmc", no_log={"password": True}, required_if=[("state", "present", ("address", "username"))])

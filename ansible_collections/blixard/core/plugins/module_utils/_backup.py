@@ -25,14 +25,14 @@ CLOCK_SKEW_MS = 300_000
 """Tolerated clock skew. A backup dated further in the future has an unknown age."""
 
 _OPTIONS_BY_STATE = {
-    "present": ("name", "labels", "all", "max_age", "full"),
+    "present": ("name", "labels", "all", "max_age", "full", "detach"),
     "absent": ("name", "backup", "node"),
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
-        *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels"),
+        *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels", "detach"),
     ),
-    "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant"),
+    "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant", "detach"),
     "file_restored": ("name", "backup", "node", "disk", "partition", "path", "dest"),
     "initialized": ("node",),
 }
@@ -142,7 +142,8 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
     taken = [name for name, outcome in done.items() if outcome["new"]]
     before = [outcome["backup"] for outcome in done.values() if not outcome["new"]]
     after = [outcome["backup"] or {"name": name, "id": "(new backup)"} for name, outcome in done.items()]
-    msg = f"{format_count(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
+    verb = "started" if params["detach"] else "taken"
+    msg = f"{format_count(len(taken), 'backup')} {'would be taken' if check_mode else verb}"
     result = {
         "changed": bool(taken),
         "backups": [outcome["backup"] for outcome in done.values() if outcome["backup"]],
@@ -152,6 +153,8 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
         "msg": msg + (f", {len(before)} recent enough" if before else ""),
         "warnings": [f"{name}: {text}" for name, outcome in done.items() for text in outcome["warnings"]],
     }
+    if params["detach"]:
+        result["operations"] = [outcome["operation"] for outcome in done.values() if "operation" in outcome]
     if not vms:
         result["warnings"].append("no VM matches, so nothing is backed up")
     if check_mode and failed and all(_an_earlier_task_may_fix(client, params, error) for error in failed.values()):
@@ -172,7 +175,7 @@ def _select_vms(client: Client, params: dict) -> list:
     if not params["labels"] and not params["all"]:
         raise ApiError("invalid_argument", "select the VMs with name, labels or all", field="name")
     vms = client.call("VmService/ListVms", {"labels": string_map("labels", params["labels"])})["vms"]
-    return [vm for vm in vms if vm["status"]["state"] != "deleting"]
+    return [vm for vm in vms if vm["status"]["state"] != "deleting" and not vm.get("drill")]
 
 
 def _back_up_per_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
@@ -216,8 +219,35 @@ def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check
             return {"new": False, "backup": good[-1], "warnings": []}
     if check_mode:
         return {"new": True, "backup": None, "warnings": []}
-    last = client.stream_last("VmService/BackupVm", dict(request, full=params["full"]), IDLE_TIMEOUT_SECONDS)
+    request["full"] = params["full"]
+    if params["detach"]:
+        operation = _start_detached(client, "VmService/BackupVm", request)
+        return {"new": True, "backup": None, "warnings": [], "operation": operation}
+    last = client.stream_last("VmService/BackupVm", request, IDLE_TIMEOUT_SECONDS)
     return {"new": True, "backup": last["backup"], "warnings": last["warnings"]}
+
+
+def _start_detached(client: Client, method: str, request: dict) -> dict:
+    """Start a backup or a restore that continues without this task, and return its operation."""
+
+    def first_operation(items: Iterable[dict]) -> str:
+        return next((item["operation"] for item in items if item["operation"]), "")
+
+    operation_id = client.stream(method, dict(request, detach=True), first_operation, IDLE_TIMEOUT_SECONDS)
+    if not operation_id:
+        raise ApiError("failed_precondition", "an earlier attempt of this task has already done the work")
+    return client.call("OperationService/GetOperation", {"id": operation_id})["operation"]
+
+
+def _detached_restore(client: Client, method: str, request: dict, subject: str) -> dict:
+    operation = _start_detached(client, method, request)
+    return {
+        "changed": True,
+        "operations": [operation],
+        "restored": operation["backup"],
+        "diff": diff(subject, None, {"data": f"from backup {operation['backup']}"}),
+        "msg": f"{subject} is being restored from backup {operation['backup']}",
+    }
 
 
 def _delete(client: Client, params: dict, check_mode: bool) -> dict:
@@ -289,6 +319,8 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         )
     request.update(_pool_field(params))
     request["power"] = "running" if params["start"] else "stopped"
+    if params["detach"] and not check_mode:
+        return _detached_restore(client, "VmService/RestoreVm", request, f"vm {name}")
     try:
         last = client.stream_last("VmService/RestoreVm", request, IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
@@ -336,6 +368,8 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     request = dict(_store_fields(params), backup=backup, volume=name, dry_run=check_mode)
     request.update({option: params[option] or "" for option in ("name", "disk", "tenant")})
     request.update(_pool_field(params))
+    if params["detach"] and not check_mode:
+        return _detached_restore(client, "VmService/RestoreVmDisk", request, f"volume {name}")
     last = client.stream_last("VmService/RestoreVmDisk", request, IDLE_TIMEOUT_SECONDS)
     source = f"volume {params['disk']}" if params["disk"] else "the root disk"
     return {

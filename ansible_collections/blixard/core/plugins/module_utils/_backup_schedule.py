@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._backup import IDLE_TIMEOUT_SECONDS, format_backups
+from ansible_collections.blixard.core.plugins.module_utils._backup_drill import checks
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
@@ -24,6 +25,7 @@ FIELDS = {
     "weekdays": "weekdays",
     "time_zone": "time_zone",
     "keep": "keep",
+    "drill": "drill",
     "paused": "paused",
 }
 """Option of the module -> field of BackupScheduleSpec."""
@@ -48,7 +50,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if old is not None and not given and params["tenant"] in (None, old["tenant"]):
         reply = {"schedule": old, "warnings": []}  # an empty mask would mean all fields
     else:
-        request = {"spec": dict(given, name=name), "update_mask": list(given), "tenant": params["tenant"] or ""}
+        spec = {field: value for field, value in given.items() if value is not None}
+        request = {"spec": dict(spec, name=name), "update_mask": list(given), "tenant": params["tenant"] or ""}
         with map_error_fields({f"spec.{field}": option for option, field in FIELDS.items()}):
             reply = client.call("BackupScheduleService/SetBackupSchedule", dict(request, dry_run=check_mode))
     result = change_result(f"schedule {name}", _diff_fields(old), _diff_fields(reply["schedule"]), check_mode)
@@ -69,12 +72,21 @@ def _given_fields(params: dict) -> dict:
         "labels": lambda labels: string_map("labels", labels),
         "every": lambda text: seconds("every", text),
         "at": lambda times: [_validate_time(text) for text in times],
+        "drill": _drill_field,
     }
     return {
         field: readers[option](params[option]) if option in readers else params[option]
         for option, field in FIELDS.items()
         if params[option] is not None
     }
+
+
+def _drill_field(drill: dict) -> dict | None:
+    if not any(drill.values()):
+        return None
+    if not drill["every"]:
+        raise ApiError("invalid_argument", "missing: the interval of the drills", field="drill.every")
+    return dict(checks(drill, "drill."), every_seconds=seconds("drill.every", drill["every"]))
 
 
 def _validate_time(text: str) -> str:

@@ -31,6 +31,8 @@ def info(client, params):
             "node": params["node"] or "",
             "running": params["running"],
         }
+        if params["with_backups"]:  # older daemons refuse the field, even if it is false
+            request["with_backups"] = True
         found = client.call(LIST, request)["operations"]
     if params["wait"]:
         end = time.monotonic() + params["wait_timeout"]

@@ -149,6 +149,14 @@ options:
     description: Start the restored VM.
     type: bool
     default: false
+  detach:
+    description: >-
+      With O(state) V(present), V(restored) or V(disk_restored), start the work and return its
+      RV(operations) at once. The work continues without the controller. Use
+      M(blixard.core.blixard_operation_wait) for the result.
+    type: bool
+    default: false
+    version_added: "0.16.0"
   wait:
     description: >-
       Wait until the restored VM is defined on its node or, with O(start), until the VM is running.
@@ -249,6 +257,14 @@ backups:
       written_bytes: 73400320
       quiesced: true
       schedule: ""
+operations:
+  description: >-
+    The operations that were started, with the keys of RV(blixard.core.blixard_operation_info#module:operations).
+    These replace the new backups, the VM or the volume in the result.
+  type: list
+  elements: dict
+  returned: when O(detach) is set and work was started
+  version_added: "0.16.0"
 taken:
   description: Names of the VMs that got a new backup.
   type: list

@@ -80,6 +80,7 @@ backups:
   description:
     - The backups, oldest first, with the keys of RV(blixard.core.blixard_backup#module:backups).
     - A backup that is known to be damaged also has C(damage), which says why it cannot be restored.
+    - A backup that was drilled also has C(drill), with the keys of RV(blixard.core.blixard_backup_drill#module:drill).
   type: list
   elements: dict
   returned: when listed in O(include)

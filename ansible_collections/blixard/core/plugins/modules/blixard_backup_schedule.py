@@ -74,6 +74,26 @@ options:
         description: Keep the newest backup of each month, for this many months.
         type: int
         default: 0
+  drill:
+    description:
+      - Restore drills of the backups that this schedule takes. See M(blixard.core.blixard_backup_drill).
+      - The option replaces all drill settings. An empty dictionary stops the drills.
+    type: dict
+    version_added: "0.16.0"
+    suboptions:
+      every:
+        description: Drill a new backup of each VM at this interval, such as V(7d), and after a failed drill.
+        type: str
+      console_text:
+        description: A text that the guest must print on its serial console, instead of starting its guest agent.
+        type: str
+      command:
+        description: A program and its arguments, which must exit with code 0 in the guest.
+        type: list
+        elements: str
+      boot_timeout:
+        description: Time limit for the boot, and separately for the command. The default is 5 minutes.
+        type: str
   paused:
     description: Pause the schedule, so that it takes no backups.
     type: bool
@@ -109,6 +129,7 @@ EXAMPLES = r"""
     at: "02:30"
     time_zone: Europe/Berlin
     keep: {daily: 7, weekly: 4, monthly: 6}
+    drill: {every: 7d}
 
 - name: Back up the database every hour
   blixard.core.blixard_backup_schedule:

@@ -11,8 +11,8 @@ module: blixard_operation
 short_description: Cancel or resolve an operation of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Cancels or resolves a migration, drain or rebalance that is in progress. A finished operation is
-    not changed.
+  - Cancels a migration, drain, rebalance, backup, restore or restore drill that is in progress, or
+    resolves a migration. A finished operation is not changed.
 options:
   id:
     description: ID of the operation.

@@ -18,7 +18,7 @@ options:
     description: Only the operation with this ID.
     type: str
   vm:
-    description: Only migrations of this VM.
+    description: Only operations of this VM.
     type: str
   node:
     description: Only operations that have this node as their source or target.
@@ -27,6 +27,11 @@ options:
     description: Only operations that have not finished.
     type: bool
     default: false
+  with_backups:
+    description: Also list backups, restores and restore drills.
+    type: bool
+    default: false
+    version_added: "0.16.0"
   wait:
     description: Wait until the operations have finished, regardless of their outcome.
     type: bool
@@ -86,7 +91,7 @@ operations:
     kind:
       description: >-
         V(migrate_vm) for one VM. V(drain_node), V(return_vms) or V(balance_cluster) for several
-        VMs.
+        VMs. V(backup_vm), V(restore_vm), V(restore_disk) or V(drill_backup) for work on a backup.
       type: str
       sample: drain_node
     state:
@@ -127,7 +132,7 @@ operations:
       type: int
       sample: 0
     name:
-      description: Name of the migrating VM. Empty for an operation on several VMs.
+      description: Name of the VM. Empty for an operation on several VMs.
       type: str
       sample: web1
     progress:
@@ -138,6 +143,11 @@ operations:
         bytes_total: 1288490188
         bytes_per_second: 0
         downtime_ms: 240
+    backup:
+      description: ID of the backup that the operation writes or reads, in the store C(store).
+      type: str
+      sample: 20270131-020000-5f3a9c01
+      version_added: "0.16.0"
     part_of:
       description: ID of the parent operation.
       type: str
