@@ -110,6 +110,35 @@ def test_files_and_a_disk_are_restored_from_a_backup(
     client.delete_vm("with-files", force=True)
 
 
+def test_a_drill_runs_as_an_operation_and_its_result_shows_on_the_backup(
+    ui: Ui, cluster: WebCluster, tmp_path: Path
+) -> None:
+    client = cluster.client
+    (tmp_path / "image").write_bytes(b"drilled".ljust(4096, b"\0"))
+    client.upload_image(tmp_path / "image", "drilled", "1")
+    client.create_vm(VmSpec(name="drilled", image="drilled:1", memory_mib=64))
+    client.wait_vm("drilled", [WaitCondition.DEFINED])
+    menu = f"Actions for the backup {client.backup_vm('drilled', store='nas').id}"
+    page = ui.open("/vms/drilled/backups", user="operator")
+
+    choose(page, menu, "Run a restore drill")
+    dialog = change(page, "backup.drill")
+    fill(dialog, command="sh -c 'exit 3'")
+    confirm(dialog)
+    expect(page.get_by_role("table", name="Backups")).to_contain_text("exited with code 3")
+
+    choose(page, menu, "Run a restore drill")
+    dialog = change(page, "backup.drill")
+    fill(dialog, console_text="no guest prints this")
+    confirm(dialog)
+    navigate(page, "/operations?q=drilled")
+    expect(row(page, "Operations", "Back up drilled")).to_contain_text("Completed")
+    page.get_by_role("main").get_by_role("button", name="Cancel: Drill a backup of drilled").click()
+    confirm(change(page, "operation.cancel"))
+    expect(row(page, "Operations", "Drill a backup of drilled").first).to_contain_text("Cancelled")
+    client.delete_vm("drilled", force=True)
+
+
 def test_schedule_is_created_and_stays_paused_when_edited(ui: Ui, cluster: WebCluster) -> None:
     page = ui.open("/backups?q=db-1")
     expect(row(page, "Backups", "db-1").first).to_be_visible()

@@ -1,5 +1,6 @@
 // Equivalents of the calls for backups, backup stores and backup schedules.
 
+import { joinWords } from "../lib/words.js";
 import { bulkCommand, command, duration, isEmpty, nonEmpty, pairs, task } from "./values.js";
 
 /** @typedef {import("./values.js").Mapping} Mapping */
@@ -35,6 +36,31 @@ function scheduleFields(spec, mask, isNew) {
   return Object.fromEntries(fields.filter(([field]) => mask.length === 0 || mask.includes(field)));
 }
 
+/**
+ * Returns the checks of a drill as the options of a task.
+ * @param {any} checks
+ */
+function drillOptions({ console_text, command: words, timeout_seconds }) {
+  return nonEmpty({ console_text, command: words, boot_timeout: timeout_seconds && duration(timeout_seconds) });
+}
+
+/**
+ * Returns a schedule's drills as options and flags. The command keeps the checks that it omits, so it names them all.
+ * @param {any} drill
+ * @param {string[]} mask
+ */
+function scheduleDrill(drill, mask) {
+  if (!drill) return mask.includes("drill") ? { options: { drill: {} }, flags: { "no-drills": true } } : {};
+  const every = duration(drill.every_seconds);
+  const flags = {
+    "drill-every": every,
+    "drill-console-text": drill.console_text ?? "",
+    "drill-command": joinWords(drill.command ?? []),
+    "drill-timeout": drill.timeout_seconds ? duration(drill.timeout_seconds) : "0s",
+  };
+  return { options: { drill: { every, ...drillOptions(drill) } }, flags };
+}
+
 /** `context.is_new`: no schedule has this name yet. @type {Mapping} */
 function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
   const { name } = spec;
@@ -52,6 +78,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
   } = scheduleFields(spec, update_mask, is_new);
   const every = every_seconds && duration(every_seconds);
   const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule] ?? (is_new ? undefined : 0)]) : [];
+  const drill = scheduleDrill(spec.drill, update_mask);
   const options = {
     name,
     vms,
@@ -63,6 +90,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
     weekdays,
     time_zone,
     keep,
+    ...drill.options,
     paused,
     ...nonEmpty({ tenant }),
   };
@@ -78,6 +106,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
     },
     "time-zone": time_zone,
     ...Object.fromEntries(counts),
+    ...drill.flags,
     ...{ pause: paused, resume: paused === false, ...nonEmpty({ tenant }) },
   };
   return {
@@ -128,6 +157,26 @@ export const BACKUP_MAPPINGS = {
     return {
       task: task("Restore a disk of", name, "backup", { ...options, ...shared }),
       commands: [command("vm backup restore-disk", backup ? [name, backup] : [name], { to: volume, ...shared })],
+    };
+  },
+
+  "VmService/DrillVmBackup": ({ name, backup, store, node, pool, ...checks }) => {
+    const options = drillOptions(checks);
+    const shared = nonEmpty({ store, node, pool });
+    const flags = nonEmpty({
+      "console-text": options.console_text,
+      command: joinWords(options.command ?? []),
+      timeout: options.boot_timeout,
+    });
+    return {
+      task: task("Drill a backup of", name, "backup_drill", {
+        name,
+        ...nonEmpty({ backup }),
+        ...options,
+        ...shared,
+        force: true,
+      }),
+      commands: [command("vm backup drill", backup ? [name, backup] : [name], { ...flags, ...shared })],
     };
   },
 

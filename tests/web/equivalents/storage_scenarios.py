@@ -26,7 +26,8 @@ def add_image(cluster: WebCluster, directory: Path, name: str, content: bytes = 
 
 
 @scenario(
-    "backup.create backup.restore backup.restore-disk backup.verify backup.delete backup-store.init"
+    "backup.create backup.restore backup.restore-disk backup.verify backup.drill backup.delete "
+    "backup-store.init"
 )
 def backups(cluster: WebCluster, directory: Path) -> Rounds:
     client = cluster.client
@@ -67,6 +68,7 @@ def backups(cluster: WebCluster, directory: Path) -> Rounds:
             {"volume/rescue": {"node": "n2", "pool": "spare"}},
         ),
         case("backup.verify", "copy", "Verify", {}, {}),
+        case("backup.drill", "save", "Run a restore drill", {"command": "sh -c 'exit 0'"}, {}),
         case(
             "backup.delete", "discard", "Delete", {}, {"backups/discard": {"incremental": [True]}}
         ),
@@ -109,6 +111,8 @@ def schedules(cluster: WebCluster, _directory: Path) -> Rounds:
         "spec.at": "14:30, 03:00",
         "spec.weekdays": "mon-fri",
         "spec.time_zone": "Europe/Berlin",
+        "spec.drill.every_seconds": "7",
+        "spec.drill.command": "sh -c 'exit 0'",
     }
     created = {"schedule/new": {"at": ["03:00", "14:30"], "keep": {"daily": 7}}}
     edit = {

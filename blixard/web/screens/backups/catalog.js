@@ -22,6 +22,7 @@ import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
 import { DeleteBackupDialog, RestoreDialog, RestoreDiskDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
 import { BackupFilesDialog } from "../vm/backup-files.js";
+import { DrillDialog, DrillResult } from "./drills.js";
 import { NoStore, useStores } from "./stores.js";
 
 const ROWS_PER_PAGE = 100;
@@ -55,6 +56,7 @@ const COLUMNS = [
     wide: true,
     cell: (backup) => (backup.quiesced ? "Quiesced" : "Crash-consistent"),
   },
+  { id: "drill", label: "Drill", wide: true, cell: ({ drill }) => html`<${DrillResult} result=${drill} />` },
   { id: "size", label: "Disk size", align: "end", cell: (backup) => bytes(backup.size_bytes) },
   { id: "written", label: "Added to store", align: "end", wide: true, cell: (backup) => bytes(backup.written_bytes) },
   {
@@ -87,6 +89,12 @@ const COLUMNS = [
           icon: "check",
           needs: "VmService/VerifyVmBackups",
           onSelect: () => openDialog(VerifyBackupDialog, { backup }),
+        },
+        {
+          label: "Run a restore drill",
+          icon: "start",
+          needs: "VmService/DrillVmBackup",
+          onSelect: () => openDialog(DrillDialog, { backup }),
         },
         {
           label: "Delete",

@@ -10,10 +10,11 @@ import {
   TextField,
   Time,
 } from "../../components/index.js";
-import { bytes, capitalize, count, dateTime } from "../../lib/format.js";
+import { bytes, capitalize, count, dateTime, duration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { parseInlinePairs } from "../../lib/parse.js";
 import { TenantField } from "../access/tenant-field.js";
+import { CheckFields, checksFormOf, checksOf } from "./drills.js";
 import { describeRetention, describeTimes, labelList, RETENTION_RULES } from "./schedule-text.js";
 import { useStores } from "./stores.js";
 
@@ -22,6 +23,7 @@ import { useStores } from "./stores.js";
 
 export const SET_SCHEDULE = "BackupScheduleService/SetBackupSchedule";
 const HOUR_SECONDS = 3600;
+const DAY_SECONDS = 24 * HOUR_SECONDS;
 const MAX_NAMED = 8;
 const SELECTIONS = [
   { value: "all", label: "All VMs" },
@@ -47,6 +49,7 @@ function formOf(spec) {
     at: spec?.at.join(", ") || "02:30",
     weekdays: spec?.weekdays.join(", ") ?? "",
     time_zone: spec?.time_zone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
+    drill_days: (spec?.drill?.every_seconds ?? 0) / DAY_SECONDS,
     ...(spec?.keep ?? { last: 0, daily: 7, weekly: 4, monthly: 0 }),
   };
 }
@@ -80,6 +83,7 @@ function schedulePlan({ changed, schedule }) {
     ["When", describeTimes(schedule.spec)],
     ["Next run", schedule.spec.paused ? "None while paused" : html`<${Time} ms=${schedule.next_at_ms} />`],
     ["Keeps", capitalize(describeRetention(schedule.spec))],
+    schedule.spec.drill && ["Drills", `Every ${duration(schedule.spec.drill.every_seconds)}`],
   ];
   return html`<${Facts} items=${items} />`;
 }
@@ -88,6 +92,7 @@ function schedulePlan({ changed, schedule }) {
 export function ScheduleDialog({ schedule, onClose }) {
   const [form, setForm] = useState(() => formOf(schedule?.spec));
   const [tenant, setTenant] = useState("");
+  const [checksForm, setChecksForm] = useState(() => checksFormOf(schedule?.spec.drill));
   const stores = useStores().data?.stores.map((store) => store.name) ?? [];
   /** @type {(key: keyof Form, field?: string) => object} */
   const bind = (key, field = key) => ({
@@ -101,13 +106,17 @@ export function ScheduleDialog({ schedule, onClose }) {
 
   const labelError = form.selection === "labels" && !parseInlinePairs(form.labels) && "Write each label as KEY=VALUE.";
   const fields = specOf(form);
-  const spec = { name: form.name, ...fields };
+  const checks = checksOf(checksForm);
+  const drill = form.drill_days > 0 && { every_seconds: Math.round(form.drill_days * DAY_SECONDS), ...checks };
+  const spec = { name: form.name, ...fields, ...(drill && { drill }) };
+  const mask = [...Object.keys(fields), ...(drill || schedule?.spec.drill ? ["drill"] : [])];
+  const isComplete = form.name && !labelError && (!drill || checks);
   // The mask leaves out `paused`, so that an edit does not resume a paused schedule.
-  const request = schedule ? { spec, update_mask: Object.keys(fields) } : { spec, tenant };
+  const request = schedule ? { spec, update_mask: mask } : { spec, tenant };
   const naming = schedule
     ? { kind: "schedule.edit", title: `Edit the schedule ${form.name}`, confirm: "Save" }
     : { kind: "schedule.create", title: "Create a backup schedule", confirm: "Create", context: { is_new: true } };
-  return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${form.name && !labelError ? request : null} dryRun
+  return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${isComplete ? request : null} dryRun
     base=${schedule} plan=${schedulePlan} success=${`Saved the schedule ${form.name}`} onClose=${onClose}>
     ${
       !schedule &&
@@ -132,6 +141,8 @@ export function ScheduleDialog({ schedule, onClose }) {
     </div>
     <div class="form-row">${RETENTION_RULES.slice(0, 2).map(retentionField)}</div>
     <div class="form-row">${RETENTION_RULES.slice(2).map(retentionField)}</div>
+    <${NumberField} label="Restore drill every" unit="days" min=${0} step="any" hint="0 for no drills." ...${bind("drill_days", "drill.every_seconds")} />
+    ${drill && html`<${CheckFields} form=${checksForm} onChange=${setChecksForm} prefix="spec.drill." />`}
   <//>`;
 }
 

@@ -8,8 +8,20 @@ export function isRunning({ state }) {
   return state !== "completed" && state !== "failed" && state !== "cancelled";
 }
 
+/**
+ * Returns whether the operation is a backup, a restore or a restore drill.
+ * @param {Operation} operation
+ */
+export function isBackupKind({ backup }) {
+  return Boolean(backup);
+}
+
 /** @param {Operation} operation */
-export function titleOf({ kind, name, source }) {
+export function titleOf({ kind, name, source, volume }) {
+  if (kind === "backup_vm") return `Back up ${name}`;
+  if (kind === "restore_vm") return `Restore ${name}`;
+  if (kind === "restore_disk") return `Restore the volume ${volume}`;
+  if (kind === "drill_backup") return `Drill a backup of ${name}`;
   if (kind === "migrate_vm") return `Migrate ${name}`;
   if (kind === "drain_node") return `Drain ${source || name}`;
   if (kind === "return_vms") return `Return VMs to ${source || name}`;
@@ -24,10 +36,11 @@ export function stateOf(operation) {
 }
 
 /**
- * Returns the route of a migration, or how many steps of another operation are done.
+ * Returns the route of a migration, the store of a backup, or how many steps of another operation are done.
  * @param {Operation} operation
  */
-export function scopeOf({ kind, source, target, steps }) {
+export function scopeOf({ kind, source, target, steps, store }) {
+  if (store) return `${store} on ${source}`;
   if (kind === "migrate_vm") return `${source} → ${target}`;
   return `${steps.filter((step) => step.state === "done").length} of ${steps.length} VMs`;
 }

@@ -5,12 +5,21 @@ import { titleOf } from "./describe.js";
 
 /** @typedef {{operation: Schema<"Operation">, onClose: () => void}} Props */
 
+/** @param {Schema<"Operation">} operation */
+function cancelSummary({ kind, name, source, schedule }) {
+  if (kind === "migrate_vm") {
+    return `The migration stops, and ${name} stays on ${source}. A migration that has already switched over completes.`;
+  }
+  if (kind === "backup_vm") {
+    return `The backup stops, and earlier backups are not affected.${schedule && ` The schedule ${schedule} will try again unless you pause it.`}`;
+  }
+  if (kind === "restore_vm" || kind === "restore_disk") return "The restore stops, and no VM or volume is changed.";
+  if (kind === "drill_backup") return "The drill stops without a result, and its temporary VM is removed.";
+  return "No further VMs are migrated. VMs that have already migrated stay on their new hosts.";
+}
+
 /** @param {Props} props */
 export function CancelDialog({ operation, onClose }) {
-  const summary =
-    operation.kind === "migrate_vm"
-      ? `The migration stops, and ${operation.name} stays on ${operation.source}. A migration that has already switched over completes.`
-      : "No further VMs are migrated. VMs that have already migrated stay on their new hosts.";
   return html`
     <${ChangeDialog}
       kind="operation.cancel"
@@ -20,7 +29,7 @@ export function CancelDialog({ operation, onClose }) {
       danger
       method="OperationService/CancelOperation"
       request=${{ id: operation.id }}
-      summary=${summary}
+      summary=${cancelSummary(operation)}
       success="Cancelling the operation"
       onClose=${onClose}
     />

@@ -2,7 +2,8 @@ import { useState } from "preact/hooks";
 import { setQuery } from "../../app/router.js";
 import { Button, Card, Empty, Loading, Page, SearchInput, Segmented } from "../../components/index.js";
 import { html } from "../../lib/html.js";
-import { useOperations, useSynced } from "../../store/cluster.js";
+import { useSynced } from "../../store/cluster.js";
+import { useAllOperations } from "./all-operations.js";
 import { byRelevance, isRunning, titleOf } from "./describe.js";
 import { OperationTable } from "./operation-table.js";
 
@@ -15,7 +16,7 @@ const FILTERS = [
 
 /** @param {import("../../app/routes.js").ScreenProps} props */
 export default function OperationList({ query: { q = "", show = "" } }) {
-  const all = useOperations();
+  const all = useAllOperations();
   const synced = useSynced();
   const [limit, setLimit] = useState(PAGE_SIZE);
   const operations = byRelevance(all.values()).filter((operation) => {
@@ -27,11 +28,11 @@ export default function OperationList({ query: { q = "", show = "" } }) {
     ? html`<${Empty} icon="search" title="No operations match" />`
     : html`
         <${Empty} icon="operations" title="No operations yet">
-          An operation starts when you migrate a VM, drain a host or rebalance the cluster. It continues if you close this page.
+          An operation starts when you migrate, back up or restore a VM, drain a host or rebalance the cluster. It continues if you close this page.
         <//>
       `;
   return html`
-    <${Page} title="Operations" subtitle="Migrations, drains and rebalances">
+    <${Page} title="Operations" subtitle="Migrations, drains, rebalances, backups, restores and drills">
       <div class="toolbar">
         <${SearchInput} label="Filter by VM, host or user" value=${q} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
         <${Segmented} label="Show" hideLabel options=${FILTERS} value=${show} onChange=${(/** @type {string} */ show) => setQuery({ show })} />

@@ -22,7 +22,8 @@ import {
 } from "../../components/index.js";
 import { bytes, dateTime, duration, words } from "../../lib/format.js";
 import { classes, html } from "../../lib/html.js";
-import { useOperations } from "../../store/cluster.js";
+import { useChanges, useOperations } from "../../store/cluster.js";
+import { DrillResult } from "../backups/drills.js";
 import { elapsedText, isRunning, progressOf, scopeOf, stateOf, titleOf, transferText } from "./describe.js";
 import { ResolveDialog } from "./dialogs.js";
 import { CancelButton } from "./operation-table.js";
@@ -78,6 +79,9 @@ function Details({ operation }) {
     migration && ["To", html`<${HostLink} name=${operation.target} />`],
     migration && dataPathFact(operation),
     !migration && operation.source && ["Host", html`<${HostLink} name=${operation.source} />`],
+    operation.backup && ["Backup", html`<span class="mono">${operation.backup}</span> in the store ${operation.store}`],
+    operation.schedule && ["Schedule", operation.schedule],
+    operation.drill && ["Drill", html`<${DrillResult} result=${operation.drill} />`],
     part_of && ["Part of", html`<a class="mono" href=${href("operations", part_of)}>${part_of}</a>`],
     ["Started", dateTime(operation.created_at_ms)],
     ["Started by", operation.principal],
@@ -130,9 +134,10 @@ function Steps({ operation }) {
 
 /** @param {import("../../app/routes.js").ScreenProps} props */
 export default function OperationPage({ params: { id = "" } }) {
-  // An operation that has just started may not have arrived through Watch yet.
+  // An operation that has just started may not have arrived through Watch yet, and a backup never does.
   const watched = useOperations().get(id);
-  const fetched = useCall("OperationService/GetOperation", watched ? null : { id });
+  const refresh = useChanges("backup_operations");
+  const fetched = useCall("OperationService/GetOperation", watched ? null : { id }, { refresh });
   const operation = watched ?? fetched.data?.operation;
   if (!operation) {
     const content = fetched.error

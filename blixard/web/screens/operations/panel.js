@@ -2,11 +2,12 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { href } from "../../app/router.js";
 import { Badge, Button, Progress, State, Time, toast } from "../../components/index.js";
 import { html } from "../../lib/html.js";
-import { useOperations } from "../../store/cluster.js";
+import { useAllOperations } from "./all-operations.js";
 import { byRelevance, isRunning, progressOf, stateOf, titleOf } from "./describe.js";
 import { OperationTable } from "./operation-table.js";
 
 const LISTED = 10;
+const FETCHED = 50;
 
 /**
  * Shows a toast when a running operation fails, because the user may have moved on to another screen.
@@ -42,7 +43,7 @@ function Latest({ operation }) {
 /** The bar at the bottom of every screen. It shows the newest operation, and expands to a list. */
 export function OperationsPanel() {
   const [expanded, setExpanded] = useState(false);
-  const all = useOperations();
+  const all = useAllOperations(FETCHED);
   useFailureToasts(all);
   const operations = byRelevance(all.values()).filter((operation) => !operation.part_of);
   const running = operations.filter(isRunning).length;
@@ -71,7 +72,7 @@ export function OperationsPanel() {
             <${OperationTable}
               label="Recent operations"
               operations=${operations.slice(0, Math.max(LISTED, running))}
-              empty="Migrations, drains and rebalances appear here."
+              empty="Migrations, drains, backups and restores appear here."
             />
           </div>
         `

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { callToEnd } from "../../api/client.js";
-import { ApiError } from "../../api/errors.js";
+import { ApiError, asApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
 import { ChangeDialog, Checkbox, Facts, Segmented, SelectField, TextField } from "../../components/index.js";
 import { bytes, count, dateTime, mib } from "../../lib/format.js";
@@ -15,6 +15,7 @@ import { useHostOptions } from "./dialogs.js";
 /** @typedef {{done_bytes?: number, total_bytes?: number, problem?: string}} StreamItem */
 
 const KEEP_OPEN = "Keep this dialog open until the end. Closing it cancels the work.";
+const CONTINUES = "If you close this dialog, the work continues as an operation.";
 
 /**
  * Returns the `run` of a dialog whose method streams its progress. The node cancels the work if the stream is closed.
@@ -40,6 +41,24 @@ function withProgress(method, request, inspect) {
   };
 }
 
+/**
+ * Like `withProgress`, for work that continues without the stream.
+ * @param {Method} method
+ * @param {object} request
+ * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
+ */
+function detached(method, request) {
+  return async (tools) => {
+    try {
+      return await withProgress(method, { ...request, detach: true })?.(tools);
+    } catch (thrown) {
+      // During a rolling upgrade, the cluster refuses to detach.
+      if (asApiError(thrown).field !== "detach") throw thrown;
+      return withProgress(method, request)?.(tools);
+    }
+  };
+}
+
 /** @param {{name: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */
 export function TakeBackupDialog({ name, stores, store: initialStore, onClose }) {
   const [store, setStore] = useState(initialStore);
@@ -54,8 +73,8 @@ export function TakeBackupDialog({ name, stores, store: initialStore, onClose })
       confirm="Back up"
       method="VmService/BackupVm"
       request=${request}
-      run=${withProgress("VmService/BackupVm", request)}
-      summary="${blocks}, and the guest is not interrupted. The store ${store} has ${bytes(free)} free. ${KEEP_OPEN}"
+      run=${detached("VmService/BackupVm", request)}
+      summary="${blocks}, and the guest is not interrupted. The store ${store} has ${bytes(free)} free. ${CONTINUES}"
       success="Backed up ${name}"
       onClose=${onClose}
     >
@@ -116,8 +135,8 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
       request=${replace || newName ? request : null}
       dryRun
       plan=${restorePlan}
-      run=${withProgress("VmService/RestoreVm", request)}
-      summary=${effect + KEEP_OPEN}
+      run=${detached("VmService/RestoreVm", request)}
+      summary=${effect + CONTINUES}
       success="Restored ${replace ? name : newName}"
       onClose=${onClose}
     >
@@ -176,8 +195,8 @@ export function RestoreDiskDialog({ backup, onClose }) {
       request=${volume ? request : null}
       dryRun
       plan=${restoreDiskPlan}
-      run=${withProgress("VmService/RestoreVmDisk", request)}
-      summary="The disk becomes a new volume, and ${name} is not changed. ${KEEP_OPEN}"
+      run=${detached("VmService/RestoreVmDisk", request)}
+      summary="The disk becomes a new volume, and ${name} is not changed. ${CONTINUES}"
       success="Restored the volume ${volume}"
       onClose=${onClose}
     >

@@ -18,6 +18,8 @@ import {
 } from "../../components/index.js";
 import { bytes, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { useChanges } from "../../store/cluster.js";
+import { DrillDialog, DrillResult } from "../backups/drills.js";
 import {
   DeleteBackupDialog,
   RestoreDialog,
@@ -51,6 +53,11 @@ function columnsFor({ vm, allows }) {
         onSelect: opens(BackupFilesDialog),
       },
       allows("VmService/VerifyVmBackups") && { label: "Verify", icon: "check", onSelect: opens(VerifyBackupDialog) },
+      allows("VmService/DrillVmBackup") && {
+        label: "Run a restore drill",
+        icon: "start",
+        onSelect: opens(DrillDialog),
+      },
       allows("VmService/DeleteVmBackups") && {
         label: "Delete",
         icon: "delete",
@@ -80,6 +87,7 @@ function columnsFor({ vm, allows }) {
       wide: true,
       cell: ({ quiesced }) => (quiesced ? "Quiesced" : "Crash-consistent"),
     },
+    { id: "drill", label: "Drill", wide: true, cell: ({ drill }) => html`<${DrillResult} result=${drill} />` },
     { id: "size", label: "Disk size", align: "end", cell: ({ size_bytes }) => bytes(size_bytes) },
     {
       id: "written",
@@ -129,7 +137,8 @@ function StoreBackups({ vm, row: { name }, allows, stores }) {
   const [chosen, choose] = useState("");
   const { name: store, problem } = stores.find((each) => each.name === chosen) ?? stores[0];
   const jobs = useCall("VmService/ListBackupJobs", { name }, { every: 3000 }).data?.jobs ?? [];
-  const result = useCall("VmService/ListVmBackups", { name, store }, { refresh: jobs.length, every: 60_000 });
+  const refresh = `${jobs.length} ${useChanges("drills")}`;
+  const result = useCall("VmService/ListVmBackups", { name, store }, { refresh, every: 60_000 });
   const actions = html`
     ${stores.length > 1 && html`<${SelectField} label="Store" hideLabel options=${stores.map((each) => each.name)} value=${store} onChange=${choose} />`}
     ${allows("VmService/BackupVm") && html`<${Button} icon="backup" onClick=${() => openDialog(TakeBackupDialog, { name, stores, store })}>Back up now<//>`}

@@ -1,0 +1,22 @@
+import { useMemo } from "preact/hooks";
+import { useCall } from "../../api/hooks.js";
+import { useChanges, useOperations } from "../../store/cluster.js";
+import { can } from "../../store/session.js";
+import { isBackupKind } from "./describe.js";
+
+const LIST = "OperationService/ListOperations";
+
+/**
+ * Returns the operations of all kinds by ID. Watch streams only the kinds that older clients know, so backups, restores
+ * and drills are listed whenever Watch reports that they have changed.
+ * @param {number} [limit] how many of the newest operations to list; 0 for all
+ */
+export function useAllOperations(limit = 0) {
+  const watched = useOperations();
+  const refresh = useChanges("backup_operations");
+  const listed = useCall(LIST, can(LIST) ? { with_backups: true, page_size: limit } : null, { refresh }).data;
+  return useMemo(() => {
+    const backups = (listed?.operations ?? []).filter(isBackupKind);
+    return new Map([...watched.values(), ...backups].map((operation) => [operation.id, operation]));
+  }, [watched, listed]);
+}
