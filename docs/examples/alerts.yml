@@ -129,6 +129,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Backups in store {{ $labels.store }} that cannot be restored: {{ $value }}"
+      - alert: BlixardRestoreDrillFailed
+        expr: min by (job, vm) (blixard_backup_drill_passed) == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "A backup of VM {{ $labels.vm }} has failed its restore drill"
       - alert: BlixardScheduledVmMissing
         expr: max by (job, schedule) (blixard_cluster_scheduled_vms{state="missing"}) > 0
         for: 1h

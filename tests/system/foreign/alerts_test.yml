@@ -23,6 +23,8 @@ tests:
       - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="nightly", state="waiting"}', values: 9x90}
       - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="nas"}', values: 3x60}
       - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="local"}', values: 0x60}
+      - {series: 'blixard_backup_drill_passed{job="blixard", instance="n1", vm="web1"}', values: 0x60}
+      - {series: 'blixard_backup_drill_passed{job="blixard", instance="n1", vm="web2"}', values: 1x60}
     alert_rule_test:
       - alertname: BlixardBackupDamaged
         eval_time: 20m
@@ -30,6 +32,11 @@ tests:
           - exp_labels: {severity: critical, job: blixard, store: nas}
             exp_annotations: {summary: "Backups in store nas that cannot be restored: 3"}
       - {alertname: BlixardBackupDamaged, eval_time: 8m}
+      - alertname: BlixardRestoreDrillFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, vm: web1}
+            exp_annotations: {summary: "A backup of VM web1 has failed its restore drill"}
       - alertname: BlixardBackupOverdue
         eval_time: 20m
         exp_alerts:
