@@ -21,6 +21,7 @@ from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
+from blixard.model.requests import BackupVmRequest
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.backups.test_create import Stuck
 from tests.conftest import Daemons
@@ -85,6 +86,26 @@ async def test_backup_continues_after_its_vm_migrates(
         await client.wait_vm("copy", [WaitCondition.DEFINED])
         restored = content.DiskContent(target_disk.parent.with_name(copy.uuid) / target_disk.name)
         assert restored.blocks() == content.DiskContent(target_disk).blocks()
+
+
+async def test_detached_backup_follows_its_vm_in_the_same_operation(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with AsyncClient(f"unix://{root}/node2/api.sock") as client:
+        await client.init_vm_backup_store("nas")
+        uuid = (await client.backup_vm("web1", store="nas")).uuid
+        content.write(Layout(root / "node1/data").vm(uuid).disk, BLOCK, seeded_bytes("new"))
+        monkeypatch.setattr("blixard.reconcile.backup.create.PREEMPT_GRACE_SECONDS", 0)
+        stuck = Stuck(monkeypatch)
+        operation = await client.start_backup_operation(BackupVmRequest("web1", "nas"))
+        await stuck.reached.wait()
+        migration = await client.migrate_vm("web1", "node2")
+        assert (await client.wait_operation(migration.id)).state is OperationState.COMPLETED
+        stuck.free.set()
+        ended = await client.wait_operation(operation.id)
+        assert (ended.state, operation.source, ended.source) == ("completed", "node1", "node2")
+        newest = (await client.vm_backups("web1", store="nas"))[-1]
+        assert (newest.id, newest.node) == (operation.backup, "node2")
 
 
 async def test_backup_commands_work_end_to_end(

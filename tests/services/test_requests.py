@@ -184,6 +184,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.RestoreVmDiskRequest(name="plain", volume="back"),
         r.RestoreVmDiskRequest(name="plain", volume="other"),
     ),
+    "VmService/DrillVmBackup": (
+        r.DrillVmBackupRequest(name="plain"),
+        r.DrillVmBackupRequest(name="plain", console_text="booted"),
+    ),
     "VmService/DeleteVmBackups": (
         r.DeleteVmBackupsRequest(backups=(KNOWN_ID,)),
         r.DeleteVmBackupsRequest(),
@@ -403,7 +407,11 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
     if method.kind is Kind.UPLOAD:
         archived = method.name == "ImportVm"
         overrides["body"] = iter_chunks(valid_archive(MANIFEST, BODY) if archived else BODY)
-    return await node.call(key, request, **overrides)
+    reply = await node.call(key, request, **overrides)
+    if isinstance(request, r.DrillVmBackupRequest):  # a drill keeps changing the state
+        waiting = r.GetOperationRequest(id=reply.operation.id, wait_seconds=60)
+        return await node.call("OperationService/GetOperation", waiting)
+    return reply
 
 
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
+from blixard.model.drill import DrillResult
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
@@ -37,6 +38,7 @@ from blixard.model.operation import (
     OperationState,
     PlannedWay,
     PlanRecord,
+    Progress,
     ReplicaPlanRecord,
     StepRecord,
     StepState,
@@ -45,6 +47,13 @@ from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools
+from blixard.model.replicated.backup_operations import (
+    AbandonBackupOperation,
+    AdvanceBackupOperation,
+    BeginBackupOperation,
+    CancelBackupOperation,
+    ReportBackupProgress,
+)
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
 from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
@@ -57,6 +66,7 @@ from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import DeletionProtection, VolumeReport
+from blixard.reconcile.backup.backup_operation import backup_record
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
@@ -132,6 +142,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await dns_servers(node)
     await guest_identity(node)
     await schedules(node)
+    await backup_operations(node)
     await drains(node)
     await membership(node)
 
@@ -555,6 +566,28 @@ async def schedules(node: InProcessNode) -> None:
     await node.propose(DropSchedule(name="dropped", expect_revision=2))
     limited = QuotaRecord(tenant="timed", limits=Amounts(), backup_limits=BackupAmounts(backups=3))
     await node.propose(c.PutQuota(quota=limited))
+
+
+async def backup_operations(node: InProcessNode) -> None:
+    """Propose the commands of backup operations for a node that does not run."""
+    record = backup_record(node.vm("timed"), "nas", "20270131-020000-5f3a9c01")
+    failure = DrillResult(backup=record.backup, store="nas", message="no boot")
+    await node.propose(c.NoteSilence(node="n4", silent=False))
+    for body in (
+        *[BeginBackupOperation(replace(record, id="a"))] * 2,
+        ReportBackupProgress("a", Progress(1, 2)),
+        AbandonBackupOperation("a"),
+        CancelBackupOperation("a"),
+        AdvanceBackupOperation("a", OperationState.COMPLETING),
+        *[AdvanceBackupOperation("a", OperationState.CANCELLED)] * 2,
+        BeginBackupOperation(replace(record, id="b", kind=OperationKind.DRILL_BACKUP)),
+        AdvanceBackupOperation("b", OperationState.COMPLETING, drill=failure),
+        CancelBackupOperation("b"),
+        c.NoteSilence(node="n4", silent=True),
+        AbandonBackupOperation("b"),
+        c.NoteSilence(node="n4", silent=False),
+    ):
+        await node.propose(body, "n4")
 
 
 async def drains(node: InProcessNode) -> None:

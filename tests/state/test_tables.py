@@ -55,6 +55,7 @@ TABLES = {
     "images": Table("images", attrgetter("owner"), SCOPE),
     "volumes": Table("volumes", attrgetter("owner"), SCOPE),
     "operations": Table("operations", lambda record: "" if record.plan else record.owner, SCOPE),
+    "backup_operations": Table("backup_operations", attrgetter("tenant"), SCOPE),
     "old_disks": Table("old_disks", attrgetter("owner"), SCOPE),
     "deleted_vms": Table("deleted_vms", attrgetter("vm.owner"), SCOPE),
     "vm_retention_seconds": Table("deleted_vms"),
@@ -66,6 +67,7 @@ TABLES = {
     # A token can have several tenants, which its audit record lists as fields.
     "tokens": Table("tokens", None, "blixard.services.access.delegation"),
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
+    "drills": Table("drills", None, "blixard.services.backup.access"),
     **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
     **{name: Table(name) for name in ("members", "enrolments", "policies", "bmcs")},
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),

@@ -81,6 +81,7 @@ WEB = {
     "smbios_serial": "0042",
     "cpu_model": "fake",
 }
+DRILL = {"every": "7d", "console_text": "login:", "command": ["id", "-u"], "boot_timeout": "10m"}
 WINDOWS = {
     "os": "windows-11",
     "vcpus": 1,  # The usual default, but not the default for Windows.
@@ -163,6 +164,7 @@ def tasks(root: Path) -> list[tuple[str, dict[str, Any]]]:
         ("volume", {"name": "spare", "size": 1, "pool": "nfs", **SHOP}),
         ("backup_schedule", {"name": "nightly", **nightly, **paused, **SHOP}),
         ("backup_schedule", {"name": "all", "all": True, "every": "6h", **paused}),
+        ("backup_schedule", {"name": "drilled", **nightly, "drill": DRILL, **paused}),
         ("backup_schedule", {"name": "named", "vms": ["windows"], "every": "1d", **paused}),
         # The tenant already exceeds these two quotas.
         ("pool", {"name": "fast", "quotas": {"shop": 1, "*": 0}}),

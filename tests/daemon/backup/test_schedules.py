@@ -13,7 +13,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.schedule import BackupScheduleSpec, RunState, ScheduledVm
 from blixard.model.vm import VmSpec, WaitCondition
-from blixard.reconcile.backup import scheduled_runs
+from blixard.reconcile.backup import backup_operation
 from tests.collection.test_rolling_migration_live import Cluster, cluster, put_vms
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
@@ -75,7 +75,7 @@ async def test_killed_daemon_retries_the_backup_after_a_restart(tmp_path: Path) 
 async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    started, migrated, take = asyncio.Event(), asyncio.Event(), scheduled_runs.take_backup
+    started, migrated, take = asyncio.Event(), asyncio.Event(), backup_operation.take_backup
 
     async def delayed_backup(ports: Any, *arguments: Any, **options: Any) -> Any:
         if ports.node == "node1":
@@ -83,7 +83,7 @@ async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
             await migrated.wait()
         return await take(ports, *arguments, **options)
 
-    monkeypatch.setattr(scheduled_runs, "take_backup", delayed_backup)
+    monkeypatch.setattr(backup_operation, "take_backup", delayed_backup)
     async with AsyncClient(cluster.endpoints["node2"], timeout=60) as client:
         await put_vms(client, cluster.root)
         unready = await client.set_backup_schedule(HOURLY, dry_run=True)

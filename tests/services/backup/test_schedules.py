@@ -24,7 +24,7 @@ from blixard.model.schedule import (
     ScheduledVm,
 )
 from blixard.model.vm import WaitCondition
-from blixard.reconcile.backup import scheduled_runs
+from blixard.reconcile.backup import backup_operation
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.scheduler.backup.ownership import is_owned_by_schedule
 from blixard.state.backup.schedules import last_run
@@ -149,13 +149,17 @@ async def test_failure_is_reported_and_counted_until_a_run_succeeds(node: InProc
 async def test_node_takes_at_most_two_backups_at_a_time(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    names, gate, take_backup = ("web1", "web2", "web3"), asyncio.Event(), scheduled_runs.take_backup
+    names, gate, take_backup = (
+        ("web1", "web2", "web3"),
+        asyncio.Event(),
+        backup_operation.take_backup,
+    )
 
     async def gated_backup(*arguments: Any, **overrides: Any) -> Any:
         await gate.wait()
         return await take_backup(*arguments, **overrides)
 
-    monkeypatch.setattr(scheduled_runs, "take_backup", gated_backup)
+    monkeypatch.setattr(backup_operation, "take_backup", gated_backup)
     for name in names[1:]:
         await create_vm(node, name)
     await set_schedule(node, all_vms=True, every_seconds=3600)

@@ -65,7 +65,7 @@ def test_long_sequence_keeps_all_data(cluster: Cluster, pytestconfig: pytest.Con
     given = pytestconfig.getoption("--seed")
     seed = random.SystemRandom().randrange(1 << 32) if given is None else given
     print(f"# seed {seed}")
-    assert run(cluster, generate(seed, 300)).total() >= 300
+    assert run(cluster, generate(seed, 300, long=True)).total() >= 300
 
 
 @needs_root

@@ -161,7 +161,7 @@ WITHOUT_ALTERNATIVE = {
     *("VmService/ImportVm", "VmService/AdoptVm", "VmService/DiscardForeignDomain"),
     *("VmService/BackupVm", "VmService/RestoreVm", "VmService/InitVmBackupStore"),
     *("VmService/VerifyVmBackups", "VmService/DeleteVmBackups", "VmService/RestoreVmDisk"),
-    "VmService/ReadVmBackupFile",
+    *("VmService/ReadVmBackupFile", "VmService/DrillVmBackup"),
     *(f"VmImageService/{verb}VmImage" for verb in ("Share", "Upload", "Fetch", "Verify")),
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),

@@ -38,7 +38,7 @@ def main(arguments: list[str] | None = None) -> int:
             parser.error(str(error))
     else:
         print(f"# seed {given.seed}", flush=True)
-        steps = generate(given.seed, given.steps)
+        steps = generate(given.seed, given.steps, long=not given.short)
     if given.list:
         print(*steps, sep="\n")
         return 0
@@ -75,6 +75,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--lab", default="", help="use and keep this running lab, and delete its VMs and backups"
     )
+    parser.add_argument("--short", action="store_true", help="draw only the kinds that CI runs")
     parser.add_argument("--list", action="store_true", help="print the steps and exit")
     return parser
 

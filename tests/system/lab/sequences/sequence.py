@@ -13,6 +13,7 @@ from typing import get_type_hints
 from blixard.model.vm import Power
 from tests.system.lab.sequences.model import Model
 from tests.system.lab.sequences.steps import (
+    backup_operations,
     copies,
     disks,
     failures,
@@ -51,6 +52,8 @@ KINDS: tuple[type[Step], ...] = (
     failures.CutPower,
     failures.FailOver,
 )
+LONG_KINDS: tuple[type[Step], ...] = (backup_operations.CancelBackup, backup_operations.Drill)
+"""The kinds that the short sequence omits, because they take too long for CI."""
 _UNUSED_FACTOR = 30.0
 """Favors the kinds that have not succeeded yet, so that a short sequence has most kinds."""
 _RACE_FACTOR = 2.5
@@ -58,9 +61,9 @@ _RACE_FACTOR = 2.5
 _REFUSAL_FACTOR = 0.2
 
 
-def generate(seed: int, count: int) -> list[Step]:
-    """Return the first steps of a seed's endless sequence."""
-    return list(islice(_random_steps(Random(seed)), count))
+def generate(seed: int, count: int, *, long: bool = False) -> list[Step]:
+    """Return the first steps of a seed's endless sequence. `long` also draws `LONG_KINDS`."""
+    return list(islice(_random_steps(Random(seed), KINDS + LONG_KINDS * long), count))
 
 
 def advance(model: Model, step: Step) -> None:
@@ -83,7 +86,7 @@ def parse(text: str) -> list[Step]:
 
     :raises ValueError: if a line is not a step.
     """
-    kinds, steps = {kind.kind(): kind for kind in KINDS}, []
+    kinds, steps = {kind.kind(): kind for kind in KINDS + LONG_KINDS}, []
     for line in text.splitlines():
         if words := line.partition("#")[0].split():
             try:
@@ -120,8 +123,8 @@ def coverage_gaps(steps: Iterable[Step]) -> set[str]:
     return gaps
 
 
-def _random_steps(random: Random) -> Iterator[Step]:
-    model, unused = Model(), set(KINDS)
+def _random_steps(random: Random, kinds: tuple[type[Step], ...]) -> Iterator[Step]:
+    model, unused = Model(), set(kinds)
     step = random.choice(list(lifecycle.Create.candidates(model, "", random)))
     while True:
         yield step
@@ -130,7 +133,7 @@ def _random_steps(random: Random) -> Iterator[Step]:
         advance(model, step)
         vm = step.vm if step.leaves_work else random.choice(list(model.vms))
         weights = {}
-        for kind in KINDS:
+        for kind in kinds:
             if candidates := list(kind.candidates(model, vm, random)):
                 candidate, weight = random.choice(candidates), kind.weight
                 if candidate.refusal(model):
