@@ -291,6 +291,15 @@ _QUOTA = _group(
     "Limit the resources that each tenant can use.",
     *_commands("access.quota", "set get list remove"),
 )
+_NOTIFICATION = _group(
+    "notification",
+    """Report problems by mail or webhook.
+
+    The cluster notifies each target of problems, failovers and failed backups. See
+    docs/operations/notifications.md.
+    """,
+    *_commands("cluster.notification", "set-mail set-webhook list test delete"),
+)
 _AUDIT = _group(
     "audit", "Read and verify the audit log.", *_commands("access.audit", "list verify")
 )
@@ -340,6 +349,7 @@ ROOT = Group(
             _NODE,
             _CLUSTER,
             _OPERATION,
+            _NOTIFICATION,
             _RELAY,
         ),
         "Access control": (

@@ -26,6 +26,7 @@ from blixard.daemon.host.diagnostics import DiagnosticsCollector
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
+from blixard.daemon.notifications import NotificationLoops, update_notification_gauges
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
     update_ha_gauges,
@@ -252,6 +253,12 @@ class NodeRuntime:
             bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
             on_failure=on_failure,
         )
+        self._notification_loops = NotificationLoops(
+            node,
+            membership,
+            secrets,
+            partial(self.pipeline.problems.problems_for_notifications, self.node_ctx),
+        )
 
     async def open(self) -> None:
         """Start sampling usage, open the image store, and remove image files without a record."""
@@ -263,6 +270,8 @@ class NodeRuntime:
     def start_cluster_loops(self) -> None:
         """Start the loops that manage the cluster while this node is the leader."""
         self.cluster_loops.start()
+        if not self._is_witness:  # A witness cannot decrypt the secrets of a target.
+            self._notification_loops.start()
         self._cluster_loops_started = True
 
     def start_lease_loop(self) -> LeaseLoop:
@@ -323,6 +332,7 @@ class NodeRuntime:
                 self.cluster_loops,
                 self._schedule_loop,
                 self.health_loop,
+                self._notification_loops,
             ):
                 stack.push_async_callback(loop.close)
 
@@ -346,6 +356,7 @@ class NodeRuntime:
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
+        update_notification_gauges(metrics.notifications, node.state.notifications)
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
         update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)

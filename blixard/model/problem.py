@@ -56,6 +56,7 @@ class ProblemKind(StrEnum):
     BACKUP_DAMAGED = "backup_damaged"
     BACKUP_FAILING = "backup_failing"
     OPERATION_FAILED = "operation_failed"
+    NOTIFICATION_FAILING = "notification_failing"
     OLD_DISK = "old_disk"
 
 

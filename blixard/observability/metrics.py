@@ -32,6 +32,7 @@ from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.observability.problem_metrics import ProblemMetrics
@@ -105,6 +106,7 @@ class Metrics:
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
+        self.notifications = NotificationMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images whose replica on this node is damaged or missing.",

@@ -154,6 +154,7 @@ _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
 _PROBLEM = _Service("ProblemService", ServiceGroup.MONITORING)
+_NOTIFICATION = _Service("NotificationService", ServiceGroup.MONITORING)
 _POOL = _Service("PoolService")
 _NETWORK = _Service("NetworkService")
 _GROUP = _Service("SecurityGroupService", resource=ResourceKind.SECURITY_GROUP)
@@ -388,6 +389,14 @@ METHODS: tuple[Method, ...] = (
          waits=True, where=Routing.MEMBER, needs_quorum=False),
     _row(_PROBLEM, r.ExportSupportArchiveRequest, r.SupportArchivePart, "state.read", kind=_STREAM,
          waits=True, needs_quorum=False),
+    _row(_NOTIFICATION, r.SetNotificationTargetRequest, r.NotificationTargetReply,
+         "notification.write", _REPLICATED),
+    _row(_NOTIFICATION, r.DeleteNotificationTargetRequest, r.NotificationTargetReply,
+         "notification.write", _REPLICATED),
+    _row(_NOTIFICATION, r.ListNotificationTargetsRequest, r.ListNotificationTargetsReply,
+         "notification.write"),
+    _row(_NOTIFICATION, r.SendTestNotificationRequest, r.SendTestNotificationReply,
+         "notification.write", _LOCAL, waits=True, where=Routing.NODE),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

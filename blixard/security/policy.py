@@ -42,6 +42,7 @@ class Permission(StrEnum):
     PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
     NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
     RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
+    NOTIFICATION_WRITE = "notification.write"  # list, set, test and delete notification targets
     POOL_WRITE = "pool.write"  # create, change and delete storage pools
 
 

@@ -20,7 +20,12 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.legacy_json import older_form
 from blixard.model.replicated.records import VmRecord
-from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest, SetNodeBmcRequest
+from blixard.model.requests import (
+    FetchVmImageRequest,
+    JoinClusterRequest,
+    SetNodeBmcRequest,
+    SetNotificationTargetRequest,
+)
 from blixard.model.syntax import request_id as ids
 from blixard.model.syntax import validate
 from blixard.model.vm import VmSpec
@@ -119,10 +124,10 @@ class Pipeline:
             node_ctx.consensus.read_index,
             lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
         )
-        self._problems = ProblemService(readiness)
+        self.problems = ProblemService(readiness)
         self._route: Route = self.unary
         self._handlers = build_handlers(
-            self.readiness, self.import_tracker, self._problems, self._run_nested_call
+            self.readiness, self.import_tracker, self.problems, self._run_nested_call
         )
         self._scoped_context = lru_cache(maxsize=SCOPES_MAX)(
             partial(ScopedNodeContext.for_tenants, node_ctx)
@@ -397,7 +402,7 @@ class Pipeline:
         self.authorizer.check(
             self._node_ctx.state, principal, permission, _CLUSTER, permission.value
         )
-        self._metrics.problems.set(await self._problems.problems_for_metrics(self._node_ctx))
+        self._metrics.problems.set(await self.problems.problems_for_metrics(self._node_ctx))
         await self._before_metrics()
         return self._metrics.render()
 
@@ -413,7 +418,9 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
     if isinstance(request, JoinClusterRequest):
         # These fields may differ between retries of the same request.
         request = replace(request, now_ms=0, shows="", relays=(), relay_connected=False)
-    if isinstance(request, FetchVmImageRequest):
+    if isinstance(request, SetNotificationTargetRequest):
+        request = replace(request, url=secrets.fingerprint(request.url))
+    if isinstance(request, FetchVmImageRequest | SetNotificationTargetRequest):
         header_fingerprints = {
             name: secrets.fingerprint(value) for name, value in request.headers.items()
         }

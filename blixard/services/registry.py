@@ -28,6 +28,7 @@ from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
+from blixard.services.notifications import rpcs as notifications
 from blixard.services.playbook import rpcs as playbook
 from blixard.services.playbook.service import PlaybookService
 from blixard.services.pools import rpcs as pools
@@ -73,6 +74,7 @@ _SUBJECTS = (
     importing,
     migration,
     network,
+    notifications,
     playbook,
     pools,
     problems,

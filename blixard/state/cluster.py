@@ -30,6 +30,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import (
     ImageRecord,
     LaunchRecord,
@@ -148,6 +149,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()
+    notifications: Notifications = Notifications()
     boot_traces: HashTrieMap[str, BootTrace] = HashTrieMap()
     pools: HashTrieMap[str, PoolRecord] = HashTrieMap()
     networks: HashTrieMap[str, NetworkRecord] = HashTrieMap()
@@ -226,6 +228,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         sealed = [vm.sealed_user_data for vm in self.vms.values()]
         sealed += (deleted.vm.sealed_user_data for deleted in self.deleted_vms.values())
         sealed += (bmc.password for bmc in self.bmcs.values())
+        sealed += (target.secrets for target in self.notifications.targets.values())
         return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 
     def vms_using_image(self, sha256: str) -> list[VmRecord]:

@@ -30,6 +30,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
+from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import (
     ImageRecord,
     LaunchRecord,
@@ -101,6 +102,7 @@ class Snapshot(Value, frozen=True):
     health: dict[str, NodeHealth] | UnsetType = UNSET
     deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
     vm_retention_seconds: int | UnsetType = UNSET
+    notifications: Notifications | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -168,6 +170,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
+            notifications=UNSET if state.notifications == Notifications() else state.notifications,
             boot_traces=sorted(state.boot_traces.values(), key=lambda trace: trace.sha256) or UNSET,
             pools=[state.pools[name] for name in sorted(state.pools)] or UNSET,
             networks=sorted(state.networks.values(), key=lambda record: record.number) or UNSET,
@@ -269,6 +272,7 @@ def decode(data: bytes) -> ClusterState:
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
+        notifications=snapshot.notifications or Notifications(),
         boot_traces=HashTrieMap({trace.sha256: trace for trace in snapshot.boot_traces or ()}),
         pools=HashTrieMap({pool.spec.name: pool for pool in snapshot.pools or ()}),
         networks=HashTrieMap({record.spec.name: record for record in snapshot.networks or ()}),

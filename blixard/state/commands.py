@@ -16,6 +16,7 @@ from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import notifications as n
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
@@ -35,6 +36,7 @@ from blixard.state import (
     failover,
     feature_levels,
     liveness,
+    notifications,
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
@@ -475,6 +477,21 @@ COMMANDS: Mapping[type, CommandSpec] = {
     bmc.ReportBmcCheck: CommandSpec(
         bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
     ),
+    n.PutNotificationTarget: CommandSpec(
+        notifications.put_target,
+        "notification-target/{0.target.spec.name}",
+        notifications.put_audit_fields,
+        level=n.NOTIFICATIONS_LEVEL,
+    ),
+    n.DropNotificationTarget: CommandSpec(
+        notifications.drop_target, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
+    ),
+    n.NoteNotificationTest: CommandSpec(
+        notifications.audit_only, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
+    ),
+    n.ReportEvent: CommandSpec(notifications.report_event, "", level=n.NOTIFICATIONS_LEVEL),
+    n.ReportProblems: CommandSpec(notifications.report_problems, "", level=n.NOTIFICATIONS_LEVEL),
+    n.ReportDelivery: CommandSpec(notifications.report_delivery, "", level=n.NOTIFICATIONS_LEVEL),
     pool_commands.PutPool: CommandSpec(
         pools.put, "pool/{0.spec.name}", pools.put_audit_fields, level=c.POOLS_LEVEL
     ),

@@ -38,6 +38,7 @@ from blixard.model.vm_recovery import (
     RecoveryRecord,
 )
 from blixard.state import disk_moves as moves
+from blixard.state import notifications
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
 from blixard.state.indexes import node_load
@@ -91,6 +92,7 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="node")
     if vm.is_handed_over:
         state = with_old_disk_marked(state, vm)
+    state = notifications.with_failover(state, vm)
     return automatic.with_attempt(state, vm) if is_automatic else state, vm.uuid
 
 
@@ -219,6 +221,7 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
         may_fail_over = not vm.deleting or can_delete_elsewhere(state, vm)
         if may_fail_over and (sources := failover_sources(state, vm)):
             state = transfer_to_replica(state, vm, sources[0], Power.STOPPED)
+            state = notifications.with_failover(state, vm)
     return state
 
 

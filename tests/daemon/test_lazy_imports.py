@@ -17,9 +17,12 @@ from tests.support.programs.daemon import ROOT
             "blixard.daemon.main, blixard.daemon.wiring",
             {
                 "aioquic",
+                "aiosmtplib",
                 "blixard.client",
                 "blixard.consensus.etcd.engine",
                 "blixard.hypervisor.fake",
+                "blixard.notifications",
+                "blixard.reconcile.notifications.loops",
                 "libvirt",
                 "paramiko",
                 "pycdlib",

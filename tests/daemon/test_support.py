@@ -17,6 +17,7 @@ from blixard import __version__
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
+from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.vm import Power, VmSpec
 from tests.support.clusters.daemons import Cluster
@@ -74,6 +75,13 @@ async def plant_through_api(client: AsyncClient, root: Path, own_address: str) -
         address=host, port=int(port), username="u", system_uri="/redfish/v1/Systems/1"
     )
     await client.set_node_bmc("n2", bmc, password=f"{PLANTED}-bmc")
+    await client.set_notification_target(
+        NotificationTargetSpec(name="hook", type=TargetType.WEBHOOK),
+        url=f"https://{own_address}/{PLANTED}",
+        headers={"X-Key": PLANTED},
+    )
+    with pytest.raises(BlixardError, match="test message"):
+        await client.send_test_notification("hook")
     url = f"https://user:{PLANTED}@{own_address}/disk.img?signature={PLANTED}"
     with pytest.raises(BlixardError):
         _ = [progress async for progress in client.fetch_image(url, "other", "1")]

@@ -31,6 +31,7 @@ ROLES_BY_PERMISSION = {
     "platform.write": "admin",
     "pool.write": "admin",
     "retention.write": "admin",
+    "notification.write": "admin",
     "placement.write": "admin",
     "network.write": "admin",
     "node.write": "admin operator",

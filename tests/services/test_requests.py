@@ -20,6 +20,7 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkSpec
+from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
@@ -53,6 +54,7 @@ TOKEN = r.CreateTokenRequest(
 ENROLMENT = r.CreateEnrolmentRequest(id="0123456789ab", secret_sha256="ab" * 32)
 SCHEDULE = BackupScheduleSpec(name="old", all_vms=True, at=("02:30",), paused=True)
 POLICY = 'forbid (principal == Caller::"token:nobody", action, resource);'
+HOOK = NotificationTargetSpec(name="hook", type=TargetType.WEBHOOK)
 BMC = BmcSettings(address="bmc.invalid", username="u", system_uri="/redfish/v1/Systems/1")
 REQUESTS: dict[str, tuple[Value, Value]] = {
     "VmService/CreateVm": (
@@ -251,6 +253,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.DeleteSecurityGroupRequest(name="old"),
         r.DeleteSecurityGroupRequest(name="never"),
     ),
+    "NotificationService/SetNotificationTarget": (
+        r.SetNotificationTargetRequest(spec=HOOK, url="http://127.0.0.1:1/one"),
+        r.SetNotificationTargetRequest(spec=HOOK, url="http://127.0.0.1:1/two"),
+    ),
+    "NotificationService/DeleteNotificationTarget": (
+        r.DeleteNotificationTargetRequest(name="hook"),
+        r.DeleteNotificationTargetRequest(name="never"),
+    ),
     "NodeService/SetNodeBmc": (
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="one"),
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="two"),
@@ -424,6 +434,9 @@ async def test_repeated_request_id_gets_the_same_reply_and_is_applied_once(
     if "Backup" in key or "Restore" in key:
         await create_known_backup(node, "plain")
     request, other = REQUESTS[key]
+    if isinstance(request, r.DeleteNotificationTargetRequest):
+        setter = "NotificationService/SetNotificationTarget"
+        await node.call(setter, REQUESTS[setter][0])
     request_id = node.new_id()
     first = await perform(node, key, request, request_id=request_id)
     count = len(node.state.results)

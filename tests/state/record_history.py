@@ -65,6 +65,7 @@ from blixard.state.migration.drain import active_batch, vms_needing_step
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.ha_history import append_ha_commands
+from tests.state.notification_history import append_notification_commands
 from tests.state.session_history import append_session_commands
 from tests.state.test_recorded_history import code_of
 from tests.support.clusters.in_process_node import InProcessNode
@@ -917,6 +918,7 @@ async def main(target: Path) -> None:
         recorded, digest = entries.copy(), node.digest()
     assert format_history(recorded).splitlines()[-1] == digest, "replaying gives a different state"
     append_session_commands(recorded)
+    append_notification_commands(recorded)
     append_ha_commands(recorded)
     history = format_history(recorded)
     target.write_text(history)

@@ -68,6 +68,7 @@ TABLES = {
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
     **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
     **{name: Table(name) for name in ("members", "enrolments", "policies", "bmcs")},
+    "notifications": Table("notifications"),
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
     **dict.fromkeys(("launches", "boot_traces", "wrong_clocks", "removed_members"), Table("")),

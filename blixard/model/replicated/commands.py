@@ -39,6 +39,7 @@ from blixard.model.replicated import (
     deleted_vms,
     ha,
     networks,
+    notifications,
     pools,
     sessions,
 )
@@ -882,6 +883,12 @@ Body = (
     | bmc.DropBmc
     | bmc.RequestBmcCheck
     | bmc.ReportBmcCheck
+    | notifications.PutNotificationTarget
+    | notifications.DropNotificationTarget
+    | notifications.NoteNotificationTest
+    | notifications.ReportEvent
+    | notifications.ReportProblems
+    | notifications.ReportDelivery
     | sessions.CreateSession
     | sessions.RedeemSignInLink
     | sessions.EndSession

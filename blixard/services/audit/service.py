@@ -58,6 +58,7 @@ _SERVICE_RESOURCE_KINDS = {
     "BackupScheduleService": "schedule",
     "NetworkService": "network",
     "SecurityGroupService": "security-group",
+    "NotificationService": "notification-target",
 }
 _RECORD_RESOURCE_KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
 _SAFE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,200}")

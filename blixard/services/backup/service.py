@@ -19,6 +19,7 @@ from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.reconcile.backup.create import BackupResult, VmMigratedError, take_backup
 from blixard.reconcile.backup.quota import within_quota
+from blixard.reconcile.notifications.reporting import report_event
 from blixard.scheduler.backup.choice import choose_for_replacement
 from blixard.services.backup.access import (
     ambiguous_name_error,
@@ -35,6 +36,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.cluster import ClusterState
+from blixard.state.notifications import backup_failed
 from blixard.state.vm.streaming import streaming_blocker
 
 
@@ -83,6 +85,10 @@ async def backup_vm(
                 yield r.BackupVmProgress(read, read, backup=backup, warnings=warnings)
     except VmMigratedError as moved:
         yield r.BackupVmProgress(moved_to=moved.node)
+    except BlixardError as error:
+        ports = node_ctx.backup_ports
+        await report_event(ports.state, ports.propose, backup_failed(vm, error.message))
+        raise
 
 
 async def list_vm_backups(

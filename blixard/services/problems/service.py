@@ -36,6 +36,7 @@ LIST_METHODS = {
     "cluster": BY_KEY["ClusterService/GetClusterStatus"],
     "node": BY_KEY["NodeService/ListNodes"],
     "relay": BY_KEY["MemberService/GetTransportStatus"],
+    "notification-target": BY_KEY["NotificationService/ListNotificationTargets"],
     "network": BY_KEY["NetworkService/ListNetworks"],
     "pool": BY_KEY["PoolService/ListPools"],
     "image": BY_KEY["VmImageService/ListVmImages"],
@@ -89,6 +90,14 @@ class ProblemService:
             return ()
         facts = await self._gather_facts(node_ctx)
         return (await asyncio.to_thread(_reply, facts, LIST_METHODS)).problems
+
+    async def problems_for_notifications(
+        self, node_ctx: NodeContext
+    ) -> tuple[list[Problem], frozenset[str]]:
+        """Return the list without a limit for each kind, and the members that gave no facts."""
+        facts = await self._gather_facts(node_ctx)
+        problems = await asyncio.to_thread(lambda: find_problems(_with_time_zones(facts)))
+        return problems, frozenset(facts.state.members).difference(facts.observations)
 
     async def _gather_facts(self, node_ctx: NodeContext) -> Facts:
         (has_quorum, members), observations = await asyncio.gather(
@@ -145,10 +154,15 @@ async def _examine_quorum(node_ctx: NodeContext) -> tuple[bool, tuple[Member, ..
     return False, await with_probed_reachability(node_ctx, voters) + others
 
 
+def _with_time_zones(facts: Facts) -> Facts:
+    """Add the time zones of the backup schedules. Blocking."""
+    zones = {schedule.spec.time_zone for schedule in facts.state.schedules.values()}
+    return dataclasses.replace(facts, time_zones={zone: zone_or_utc(zone) for zone in zones})
+
+
 def _reply(facts: Facts, visible_types: Collection[str]) -> r.ListProblemsReply:
     """Build the reply. Blocking, because it reads time zone files and visits every VM."""
-    zones = {schedule.spec.time_zone for schedule in facts.state.schedules.values()}
-    facts = dataclasses.replace(facts, time_zones={zone: zone_or_utc(zone) for zone in zones})
+    facts = _with_time_zones(facts)
     problems, omitted = truncate(
         problem
         for problem in find_problems(facts)

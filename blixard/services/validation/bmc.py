@@ -45,9 +45,10 @@ def _maximum_rule(maximum: int) -> Rule:
     return Rule(check, {"minimum": 0, "maximum": maximum})
 
 
-def _check_address(value: str, field: str) -> None:
+def check_host(value: str, field: str, server: str = "BMC") -> None:
+    """Raise INVALID_ARGUMENT unless the value is a host name or an IP address."""
     if not re.fullmatch(r"[A-Za-z0-9:][A-Za-z0-9.:-]{0,252}", value):
-        raise invalid(field, "must be the BMC's host name or IP address")
+        raise invalid(field, f"must be the {server}'s host name or IP address")
     if ":" not in value:
         validate.hostname(value.lower(), field)
         return
@@ -66,9 +67,11 @@ def _check_certificate(value: str, field: str) -> None:
         raise invalid(field, "must be a certificate in PEM format") from None
 
 
+PORT = _maximum_rule(65535)
+CA_CERTIFICATE = optional(Rule(_check_certificate))
 _SETTINGS_RULES = {
-    "address": Rule(_check_address),
-    "port": _maximum_rule(65535),
+    "address": Rule(check_host),
+    "port": PORT,
     "username": _pattern_rule(
         r"[A-Za-z0-9_][A-Za-z0-9_.@\\-]{0,63}", "1 to 64 letters, digits or characters of _.@\\-"
     ),
@@ -78,7 +81,7 @@ _SETTINGS_RULES = {
             "a path such as /redfish/v1/Systems/1",
         )
     ),
-    "ca_certificate": optional(Rule(_check_certificate)),
+    "ca_certificate": CA_CERTIFICATE,
     "cipher_suite": _maximum_rule(CIPHER_SUITE_MAX),
 }
 SETTINGS = Rule(

@@ -110,6 +110,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "members": lambda state: (state.members,),
     "pools": lambda state: (state.pools,),
     "bmcs": lambda state: (state.bmcs,),
+    "notifications": lambda state: (state.notifications,),
     "networks": lambda state: (state.networks, state.health),
     "security_groups": lambda state: (state.security_groups,),
     "ha": _ha,

@@ -24,6 +24,7 @@ from blixard.model.schedule import (
     RunRecord,
     ScheduleRecord,
 )
+from blixard.state import notifications
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -123,6 +124,11 @@ def end_run(state: ClusterState, command: c.Command, body: EndRun) -> RuleResult
         run = replace(run, failures=0, backup=body.backup, backup_ms=run.began_ms)
     else:
         run = replace(run, failures=run.failures + 1)
+        if run.failures == 1:  # The retries belong to the same event.
+            vm = state.vms[body.uuid]
+            state = notifications.with_scheduled_backup_failure(
+                state, vm, run.schedule, run.message
+            )
     return _with_run(state, run), body.uuid
 
 

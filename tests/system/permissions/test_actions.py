@@ -169,6 +169,8 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
+    *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),
+    "NotificationService/SendTestNotification",
     *("NetworkService/SetNetwork", "NetworkService/DeleteNetwork"),
     *(f"SecurityGroupService/{verb}SecurityGroup" for verb in ("Set", "Delete")),
     "ClusterService/JoinCluster",

@@ -21,6 +21,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.network import NetworkSpec
+from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
@@ -163,6 +164,9 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
     "SetNetworkRequest": {"spec": NetworkSpec(name="backend")},
     "SetSecurityGroupRequest": {"spec": SecurityGroupSpec(name="web")},
+    "SetNotificationTargetRequest": {
+        "spec": NotificationTargetSpec(name="hook", type=TargetType.WEBHOOK)
+    },
     "SetNodeBmcRequest": {
         "settings": BmcSettings(address="127.0.0.1", username="admin", system_uri="/redfish/v1/1")
     },

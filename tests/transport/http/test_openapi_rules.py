@@ -62,6 +62,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "SetPoolRequest": {"spec": {"name": "a"}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
     "SetNetworkRequest": {"spec": {"name": "a"}},
+    "SetNotificationTargetRequest": {"spec": {"name": "a", "type": "webhook"}},
     "SetSecurityGroupRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
     "PrefetchVmImageRequest": {"on": ["n1"]},

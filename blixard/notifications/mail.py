@@ -1,0 +1,70 @@
+"""Sends a message as a plain-text mail over SMTP."""
+
+from __future__ import annotations
+
+import ssl
+from email.message import EmailMessage
+from email.utils import formatdate
+
+import aiosmtplib
+
+from blixard.model.notification import SMTP_PORTS, NotificationTargetSpec, SmtpSecurity
+from blixard.notifications.errors import DeliveryError, describe_connection_error
+from blixard.notifications.message import Message, one_line, plain_text, title
+
+_REPLY_LENGTH_MAX = 200
+
+
+def compose(spec: NotificationTargetSpec, message: Message) -> EmailMessage:
+    """Return the mail for a message."""
+    mail = EmailMessage()
+    mail["From"] = spec.sender
+    mail["To"] = ", ".join(spec.recipients)
+    # "=?" starts an encoded word (RFC 2047), which could decode to a line break.
+    mail["Subject"] = title(message).replace("=?", "= ?")
+    mail["Date"] = formatdate(usegmt=True)
+    mail["Message-ID"] = f"<{message.id}@{spec.sender.rpartition('@')[2]}>"
+    mail["Auto-Submitted"] = "auto-generated"  # RFC 3834: asks for no out-of-office replies
+    mail.set_content(plain_text(message), cte="quoted-printable")
+    return mail
+
+
+async def send_mail(
+    spec: NotificationTargetSpec, password: str, message: Message, tls: ssl.SSLContext
+) -> str:
+    """Send a message. Return '', or an error text if the server has refused some recipients.
+
+    :raises DeliveryError: if no recipient gets the message.
+    """
+    try:
+        refused, _ = await aiosmtplib.send(
+            compose(spec, message),
+            sender=spec.sender,
+            recipients=spec.recipients,
+            hostname=spec.smtp_host,
+            port=spec.smtp_port or SMTP_PORTS[spec.smtp_security],
+            username=spec.username or None,
+            password=password or None,
+            use_tls=spec.smtp_security is SmtpSecurity.TLS,
+            start_tls=spec.smtp_security is SmtpSecurity.STARTTLS,
+            tls_context=tls,
+        )
+    except (aiosmtplib.SMTPException, OSError) as error:
+        raise DeliveryError(_describe(error, password)) from None
+    return f"the server has refused the recipients {', '.join(sorted(refused))}" if refused else ""
+
+
+def _describe(error: Exception, password: str) -> str:
+    if isinstance(error, aiosmtplib.SMTPAuthenticationError):
+        # The server's reply could quote the encoded password.
+        return f"the server has refused the login ({error.code}): check the username and password"
+    if isinstance(error, aiosmtplib.SMTPRecipientsRefused):
+        error = error.recipients[0]
+    if isinstance(error, aiosmtplib.SMTPResponseException):
+        reply = f"the server has replied {error.code} {error.message}"
+    elif isinstance(error, OSError):
+        return describe_connection_error(error)
+    else:
+        reply = str(error)  # for example, that the server lacks STARTTLS
+    redacted = reply.replace(password, "[redacted]") if password else reply
+    return one_line(redacted)[:_REPLY_LENGTH_MAX]

@@ -1,0 +1,1 @@
+"""Implements NotificationService, which manages notification targets."""
