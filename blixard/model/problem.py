@@ -57,6 +57,7 @@ class ProblemKind(StrEnum):
     BACKUP_FAILING = "backup_failing"
     DRILL_FAILED = "drill_failed"
     OPERATION_FAILED = "operation_failed"
+    NOTIFICATION_FAILING = "notification_failing"
     OLD_DISK = "old_disk"
 
 

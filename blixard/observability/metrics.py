@@ -33,6 +33,7 @@ from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.observability.problem_metrics import ProblemMetrics
@@ -107,6 +108,7 @@ class Metrics:
         self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
+        self.notifications = NotificationMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images whose replica on this node is damaged or missing.",

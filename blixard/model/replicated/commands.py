@@ -40,6 +40,7 @@ from blixard.model.replicated import (
     deleted_vms,
     ha,
     networks,
+    notifications,
     pools,
     sessions,
 )
@@ -888,6 +889,12 @@ Body = (
     | bmc.DropBmc
     | bmc.RequestBmcCheck
     | bmc.ReportBmcCheck
+    | notifications.PutNotificationTarget
+    | notifications.DropNotificationTarget
+    | notifications.NoteNotificationTest
+    | notifications.ReportEvent
+    | notifications.ReportProblems
+    | notifications.ReportDelivery
     | sessions.CreateSession
     | sessions.RedeemSignInLink
     | sessions.EndSession

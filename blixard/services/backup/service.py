@@ -22,6 +22,7 @@ from blixard.reconcile.backup.backup_operation import backup_record, run_backup
 from blixard.reconcile.backup.create import BackupResult, VmMigratedError
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.backup.quota import within_quota
+from blixard.reconcile.notifications.reporting import report_event
 from blixard.scheduler.backup.choice import choose_for_replacement
 from blixard.services.backup.access import (
     ambiguous_name_error,
@@ -40,6 +41,7 @@ from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.views.backup_operations import with_drill_result
 from blixard.state.cluster import ClusterState
+from blixard.state.notifications import backup_failed
 from blixard.state.vm.streaming import streaming_blocker
 
 
@@ -85,6 +87,10 @@ async def backup_vm(
     except VmMigratedError as moved:
         yield r.BackupVmProgress(moved_to=moved.node, operation=run.operation)
         return
+    except BlixardError as error:
+        if not run.operation:  # otherwise the end of the operation raises the event
+            await report_event(ports.state, ports.propose, backup_failed(vm, error.message))
+        raise
     if not request.detach:
         await ctx.commit(partial(_audit_backup_decision, backup))
     read = backup.read_bytes
