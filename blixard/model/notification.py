@@ -73,6 +73,7 @@ class EventType(StrEnum):
     PROBLEM_CLEARED = "problem_cleared"
     FAILOVER = "failover"
     BACKUP_FAILED = "backup_failed"
+    DRILL_FAILED = "drill_failed"
     TEST = "test"
 
 

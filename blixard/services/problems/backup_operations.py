@@ -12,6 +12,7 @@ from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.operations import FAILURE_SHOWN_MS
+from blixard.state.backup.drills import failure_remedy
 from blixard.state.backup.operations import oldest_first
 
 _TITLES = {
@@ -34,8 +35,7 @@ def failed_drills(facts: Facts) -> Iterator[Problem]:
             severity=Severity.CRITICAL,
             summary=f"a backup of VM {vm.name} has failed its restore drill",
             detail=f"backup {result.backup}: {result.message}",
-            remedy=f"examine a copy from 'blixard vm backup restore {vm.name} {result.backup} "
-            f"--store {result.store} --name NAME'. Repair the VM, back it up, and repeat the drill",
+            remedy=failure_remedy(vm.name, result),
             tenant=vm.owner,
         )
 

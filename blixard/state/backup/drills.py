@@ -32,6 +32,14 @@ def results_of(state: ClusterState, vm: str) -> tuple[DrillResult, ...]:
     return () if history is None else history.results
 
 
+def failure_remedy(name: str, result: DrillResult) -> str:
+    """Return what to do after a backup of the VM `name` has failed its drill."""
+    return (
+        f"examine a copy from 'blixard vm backup restore {name} {result.backup} --store "
+        f"{result.store} --name NAME'. Repair the VM, back it up, and repeat the drill"
+    )
+
+
 def with_result(state: ClusterState, vm: str, result: DrillResult) -> ClusterState:
     """Return the state with a new result, which replaces an earlier result of the same backup."""
     others = (

@@ -17,7 +17,7 @@ from blixard.model.replicated.backup_operations import (
     CancelBackupOperation,
     ReportBackupProgress,
 )
-from blixard.state.backup import drills
+from blixard.state.backup import drills, events
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
@@ -81,6 +81,8 @@ def advance(state: ClusterState, command: c.Command, body: AdvanceBackupOperatio
     )
     if body.drill is not None:
         state = drills.with_result(state, old.vm, body.drill)
+        if not body.drill.passed:
+            state = events.with_failed_drill(state, old, body.drill)
     return _enter(state, new, body.state, body.message), new.id
 
 
@@ -168,7 +170,10 @@ def _enter(
         # Deleting the VM here, and not in the drill's own code, also covers a crashed drill.
         state = drills.without_temporary_vm(state, operation)
     since_ms = operation.since_ms if new_state is operation.state else state.clock_ms
-    return _put(state, replace(operation, state=new_state, message=message, since_ms=since_ms))
+    operation = replace(operation, state=new_state, message=message, since_ms=since_ms)
+    if new_state is _S.FAILED:
+        state = events.with_failed_backup(state, operation)
+    return _put(state, operation)
 
 
 def _settled_end(

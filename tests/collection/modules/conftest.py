@@ -85,6 +85,7 @@ _MODULES: dict[str, Task] = {
     "security_group": _security_groups.ensure,
     "security_group_info": lambda client, params, _check: _security_groups.info(client, params),
     "operation": _operation.ensure,
+    "operation_info": lambda client, params, _check: _operation.info(client, params),
     "operation_wait": _operation.wait,
     "policy_info": lambda client, params, _check: _policy.info(client, params),
     "policy": _policy.ensure,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from blixard.client import Client
 from blixard.model.operation import Operation, OperationState
 from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, WaitCondition
+from tests.support.notifications import MailServer, WebhookServer
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.programs.stale_domains import virsh
 from tests.support.waiting import wait_until
@@ -48,8 +50,28 @@ def drill_problems(client: Client) -> list[str]:
     return [found.kind for found in client.problems().problems if found.kind in kinds]
 
 
+@pytest.fixture
+def mail() -> Iterator[MailServer]:
+    with MailServer() as server:
+        yield server
+
+
+@pytest.fixture
+def hook() -> Iterator[WebhookServer]:
+    with WebhookServer() as server:
+        yield server
+
+
+def messages_about_the_vm(mail: MailServer, hook: WebhookServer) -> tuple[list[str], list[str]]:
+    """Return the subjects of the mails and the types of the webhook's events."""
+    return (
+        [message["Subject"] for message in mail.messages if NAME in message.get_content()],
+        [event["type"] for event in hook.events if NAME in event["summary"]],
+    )
+
+
 def test_a_good_backup_passes_and_a_backup_without_a_boot_sector_fails(
-    node: DaemonProcess, guest_image: Path
+    node: DaemonProcess, guest_image: Path, mail: MailServer, hook: WebhookServer
 ) -> None:
     spec = VmSpec(
         name=NAME,
@@ -62,6 +84,8 @@ def test_a_good_backup_passes_and_a_backup_without_a_boot_sector_fails(
     with Client(node.endpoint) as client:
         client.upload_image(guest_image, "tiny", "1")
         client.init_vm_backup_store()
+        client.set_notification_target(mail.spec())
+        client.set_notification_target(hook.spec(), url=hook.url)
         client.create_vm(spec, power=Power.RUNNING)
         client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=BOOT_SECONDS)
         assert exit_code(client, f"echo precious | dd of={DATA} conv=fsync") == 0
@@ -83,9 +107,13 @@ def test_a_good_backup_passes_and_a_backup_without_a_boot_sector_fails(
         verdicts = {found.id: found.drill and found.drill.passed for found in client.vm_backups()}
         assert verdicts == {good.id: True, broken.id: False}
         assert drill_problems(client) == ["drill_failed"]
+        wait_until(lambda: all(messages_about_the_vm(mail, hook)), "both targets have a message")
 
         interrupted = client.drill_vm_backup(NAME, timeout_seconds=BOOT_SECONDS)
         wait_until(lambda: interrupted.id in virsh("list", "--name"), "the temporary VM runs", 300)
+        subjects, event_types = messages_about_the_vm(mail, hook)
+        print(subjects, event_types)
+        assert (len(subjects), event_types) == (1, ["drill_failed"])
     node.kill()
     node.start()
     with Client(node.endpoint) as client:
