@@ -30,13 +30,14 @@ _METHOD_TEXTS = {
 
 def operation_table(operations: Sequence[Operation]) -> str:
     """Format operations as a table."""
-    headers = ("ID", "KIND", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
+    headers = ("ID", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN")
+    # The other columns tell a migration from a drain, but not a backup from a restore.
+    has_backups = any(operation.kind in BACKUP_KINDS for operation in operations)
     return tenant_table(
-        headers,
+        (*headers, *["KIND"] * has_backups, "MESSAGE"),
         (
             (
                 operation.id,
-                operation.kind.value.partition("_")[0],
                 f"{plan_views.format_done_count(operation)}"
                 if is_multi_vm(operation)
                 else operation.name,
@@ -46,6 +47,7 @@ def operation_table(operations: Sequence[Operation]) -> str:
                 "" if operation.state in ENDED else format_bytes_copied(operation),
                 roughly(operation.seconds_left) if operation.seconds_left else "",
                 format_time(operation.created_at_ms),
+                *[operation.kind.value.partition("_")[0]] * has_backups,
                 operation.message,
             )
             for operation in operations

@@ -74,7 +74,7 @@ def test_commands_drill_detach_and_schedule(
     ):
         follow = run(f"vm backup {words} --detach").partition("has started: blixard ")[2]
         assert outcome in run(" ".join(follow.split()[:3]))
-    assert re.search(r"drill web1 \S+ - cancelled", run("operation list"))
+    assert re.search(r"web1 \S+ - cancelled .*? drill", run("operation list"))
 
     run("vm backup schedule set weekly --all --at 9pm --pause --drill-every 7d --drill-timeout 1m")
     changed = run("vm backup schedule set weekly --drill-command true")

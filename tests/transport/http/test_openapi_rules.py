@@ -128,6 +128,8 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("VmSpec", "placement", {field: value})
     if name == "Retention":
         return request("BackupScheduleSpec", "keep", {field: value})
+    if name == "DrillSchedule":
+        return request("BackupScheduleSpec", "drill", {"every_seconds": 60, field: value})
     if name == "Protect":
         return request("VmSpec", "protect", {field: value})
     cls, path = PARENT_FIELDS.get(name, (name, ""))
