@@ -26,6 +26,7 @@ from blixard.daemon.host.diagnostics import DiagnosticsCollector
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
+from blixard.daemon.notifications import NotificationLoops, update_notification_gauges
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
     update_ha_gauges,
@@ -41,6 +42,8 @@ from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.reconcile.backup.operation_loop import OperationLoop
+from blixard.reconcile.backup.operations import BackupOperations, OperationPorts
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
@@ -52,6 +55,7 @@ from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
 from blixard.security.rate_limit import RateLimiter
 from blixard.security.secretbox import SecretBox, open_box
+from blixard.services.backup.drill_loop import DrillLoop
 from blixard.services.backup.schedule_authorization import SchedulePolicies
 from blixard.services.base.image_health import ImageHealthReporter
 from blixard.services.base.node_context import NodeContext
@@ -198,6 +202,9 @@ class NodeRuntime:
                 hypervisor=lambda: self._guest_ports().hypervisor,
                 pending_changes=lambda: self._guest_ports().pending_changes,
                 secrets=lambda: self.node_ctx.secrets,
+                operations=BackupOperations(
+                    OperationPorts(node=name, state=state, propose=node.propose, random=os.urandom)
+                ),
             ),
             guest_ports=self._guest_ports,
         )
@@ -222,6 +229,13 @@ class NodeRuntime:
             self.node_ctx.backup_ports,
             SchedulePolicies(self.node_ctx, self.pipeline.authorizer),
             at_once=settings.backup.scheduled_at_once,
+            on_failure=on_failure,
+        )
+        self._operation_loop = OperationLoop(self.node_ctx.backup_ports, on_failure=on_failure)
+        self._drill_loop = DrillLoop(
+            self.node_ctx,
+            self.pipeline.unary,
+            is_ready=lambda: not self.pipeline.readiness(),
             on_failure=on_failure,
         )
         health_ports = HealthPorts(
@@ -252,6 +266,12 @@ class NodeRuntime:
             bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
             on_failure=on_failure,
         )
+        self._notification_loops = NotificationLoops(
+            node,
+            membership,
+            secrets,
+            partial(self.pipeline.problems.problems_for_notifications, self.node_ctx),
+        )
 
     async def open(self) -> None:
         """Start sampling usage, open the image store, and remove image files without a record."""
@@ -263,6 +283,8 @@ class NodeRuntime:
     def start_cluster_loops(self) -> None:
         """Start the loops that manage the cluster while this node is the leader."""
         self.cluster_loops.start()
+        if not self._is_witness:  # A witness cannot decrypt the secrets of a target.
+            self._notification_loops.start()
         self._cluster_loops_started = True
 
     def start_lease_loop(self) -> LeaseLoop:
@@ -309,6 +331,8 @@ class NodeRuntime:
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
         self._schedule_loop.start()
+        self._operation_loop.start()
+        self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
     async def close(self) -> None:
@@ -321,8 +345,11 @@ class NodeRuntime:
             for loop in (
                 self._image_loop,
                 self.cluster_loops,
+                self._operation_loop,
                 self._schedule_loop,
+                self._drill_loop,
                 self.health_loop,
+                self._notification_loops,
             ):
                 stack.push_async_callback(loop.close)
 
@@ -346,6 +373,7 @@ class NodeRuntime:
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
+        update_notification_gauges(metrics.notifications, node.state.notifications)
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
         update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)

@@ -29,9 +29,11 @@ from blixard.model.operation import (
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
+from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.observability.problem_metrics import ProblemMetrics
@@ -103,8 +105,10 @@ class Metrics:
         self.node = NodeMetrics(self.registry)
         self.schedules = ScheduleMetrics(self.registry)
         self.backup_stores = BackupStoreMetrics(self.registry)
+        self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
+        self.notifications = NotificationMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
             "Images whose replica on this node is damaged or missing.",

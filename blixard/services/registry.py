@@ -12,6 +12,7 @@ from blixard.schema.methods import METHODS
 from blixard.services.access import rpcs as access
 from blixard.services.audit import rpcs as audit
 from blixard.services.backup import rpcs as backup
+from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.call import Call
@@ -28,6 +29,7 @@ from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
+from blixard.services.notifications import rpcs as notifications
 from blixard.services.playbook import rpcs as playbook
 from blixard.services.playbook.service import PlaybookService
 from blixard.services.pools import rpcs as pools
@@ -73,6 +75,7 @@ _SUBJECTS = (
     importing,
     migration,
     network,
+    notifications,
     playbook,
     pools,
     problems,
@@ -100,6 +103,7 @@ def build_handlers(
         ImageImportService: ImageImportService(import_tracker),
         RestoreService: RestoreService(import_tracker),
         VolumeRestoreService: VolumeRestoreService(import_tracker),
+        DrillService: DrillService(import_tracker),
         ClusterService: ClusterService(readiness),
         ProblemService: problem_service,
         PlaybookService: PlaybookService(),

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.base import Value
+from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
@@ -23,6 +24,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
@@ -30,6 +32,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
+from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import (
     ImageRecord,
     LaunchRecord,
@@ -90,6 +93,8 @@ class Snapshot(Value, frozen=True):
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
     schedules: list[ScheduleRecord] | UnsetType = UNSET
     runs: list[RunRecord] | UnsetType = UNSET
+    backup_operations: list[BackupOperationRecord] | UnsetType = UNSET
+    drills: list[DrillHistory] | UnsetType = UNSET
     leases: list[LeaseRecord] | UnsetType = UNSET
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
@@ -101,6 +106,7 @@ class Snapshot(Value, frozen=True):
     health: dict[str, NodeHealth] | UnsetType = UNSET
     deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
     vm_retention_seconds: int | UnsetType = UNSET
+    notifications: Notifications | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -114,6 +120,7 @@ _record_decoders: dict[str, msgspec.msgpack.Decoder[Any]] = {
     "results": msgspec.msgpack.Decoder(ResultRecord),
     "volumes": msgspec.msgpack.Decoder(VolumeRecord),
     "runs": msgspec.msgpack.Decoder(RunRecord),
+    "drills": msgspec.msgpack.Decoder(DrillHistory),
     "deleted_vms": msgspec.msgpack.Decoder(DeletedVmRecord),
 }
 """Decoders for single records of the tables that can grow large."""
@@ -165,9 +172,13 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
+            backup_operations=sorted(state.backup_operations.values(), key=lambda record: record.id)
+            or UNSET,
+            drills=[state.drills[uuid] for uuid in sorted(state.drills)] or UNSET,
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
+            notifications=UNSET if state.notifications == Notifications() else state.notifications,
             boot_traces=sorted(state.boot_traces.values(), key=lambda trace: trace.sha256) or UNSET,
             pools=[state.pools[name] for name in sorted(state.pools)] or UNSET,
             networks=sorted(state.networks.values(), key=lambda record: record.number) or UNSET,
@@ -266,9 +277,14 @@ def decode(data: bytes) -> ClusterState:
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.index_runs(snapshot.runs or ()),
+        backup_operations=HashTrieMap(
+            {record.id: record for record in snapshot.backup_operations or ()}
+        ),
+        drills=HashTrieMap({history.vm: history for history in snapshot.drills or ()}),
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
+        notifications=snapshot.notifications or Notifications(),
         boot_traces=HashTrieMap({trace.sha256: trace for trace in snapshot.boot_traces or ()}),
         pools=HashTrieMap({pool.spec.name: pool for pool in snapshot.pools or ()}),
         networks=HashTrieMap({record.spec.name: record for record in snapshot.networks or ()}),

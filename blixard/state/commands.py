@@ -14,8 +14,10 @@ from typing import Any, NamedTuple
 
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
+from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import notifications as n
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
@@ -35,10 +37,12 @@ from blixard.state import (
     failover,
     feature_levels,
     liveness,
+    notifications,
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
+from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import boot_traces, replicas
@@ -223,6 +227,37 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     VmRestored: CommandSpec(
         restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL
+    ),
+    backup_commands.BeginBackupOperation: CommandSpec(
+        backup_operations.begin,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.ReportBackupProgress: CommandSpec(
+        backup_operations.report_progress,
+        "",
+        check_proposer=backup_operations.check_proposer,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.AdvanceBackupOperation: CommandSpec(
+        backup_operations.advance,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        check_proposer=backup_operations.check_proposer,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.CancelBackupOperation: CommandSpec(
+        backup_operations.cancel,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
+    ),
+    backup_commands.AbandonBackupOperation: CommandSpec(
+        backup_operations.abandon,
+        backup_operations.audit_resource,
+        backup_operations.audit_fields,
+        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     c.CreateEnrolment: CommandSpec(
         enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields
@@ -475,6 +510,21 @@ COMMANDS: Mapping[type, CommandSpec] = {
     bmc.ReportBmcCheck: CommandSpec(
         bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
     ),
+    n.PutNotificationTarget: CommandSpec(
+        notifications.put_target,
+        "notification-target/{0.target.spec.name}",
+        notifications.put_audit_fields,
+        level=n.NOTIFICATIONS_LEVEL,
+    ),
+    n.DropNotificationTarget: CommandSpec(
+        notifications.drop_target, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
+    ),
+    n.NoteNotificationTest: CommandSpec(
+        notifications.audit_only, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
+    ),
+    n.ReportEvent: CommandSpec(notifications.report_event, "", level=n.NOTIFICATIONS_LEVEL),
+    n.ReportProblems: CommandSpec(notifications.report_problems, "", level=n.NOTIFICATIONS_LEVEL),
+    n.ReportDelivery: CommandSpec(notifications.report_delivery, "", level=n.NOTIFICATIONS_LEVEL),
     pool_commands.PutPool: CommandSpec(
         pools.put, "pool/{0.spec.name}", pools.put_audit_fields, level=c.POOLS_LEVEL
     ),

@@ -33,12 +33,14 @@ from blixard.model.operation import (
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated import (
+    backup_operations,
     bmc,
     boot_traces,
     crashes,
     deleted_vms,
     ha,
     networks,
+    notifications,
     pools,
     sessions,
 )
@@ -822,6 +824,11 @@ Body = (
     | ImportVm
     | NoteVmBackups
     | VmRestored
+    | backup_operations.BeginBackupOperation
+    | backup_operations.ReportBackupProgress
+    | backup_operations.AdvanceBackupOperation
+    | backup_operations.CancelBackupOperation
+    | backup_operations.AbandonBackupOperation
     | CreateEnrolment
     | RevokeEnrolment
     | AdmitMember
@@ -882,6 +889,12 @@ Body = (
     | bmc.DropBmc
     | bmc.RequestBmcCheck
     | bmc.ReportBmcCheck
+    | notifications.PutNotificationTarget
+    | notifications.DropNotificationTarget
+    | notifications.NoteNotificationTest
+    | notifications.ReportEvent
+    | notifications.ReportProblems
+    | notifications.ReportDelivery
     | sessions.CreateSession
     | sessions.RedeemSignInLink
     | sessions.EndSession

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems import (
+    backup_operations,
     backups,
     certificates,
     networks,
     nodes,
+    notifications,
     operations,
     quorum,
     storage,
@@ -52,9 +54,12 @@ _STATE_RULES: tuple[_Rule, ...] = (
     vms.all_vms,
     operations.waiting_migrations,
     operations.recent_failures,
+    notifications.failing_targets,
     backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
+    backup_operations.failed_drills,
+    backup_operations.recent_failures,
 )
 _TENANT_RULES = frozenset[_Rule](
     {
@@ -69,6 +74,8 @@ _TENANT_RULES = frozenset[_Rule](
         operations.waiting_migrations,
         operations.recent_failures,
         backups.failing_schedules,
+        backup_operations.failed_drills,
+        backup_operations.recent_failures,
     }
 )
 """The rules that run for a tenant. Each of them reveals only what the tenant can list anyway."""

@@ -102,6 +102,8 @@ def _ha(state: ClusterState) -> tuple[object, ...]:
 _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "tokens": lambda state: (state.tokens,),
     "enrolments": lambda state: (state.enrolments,),
+    "backup_operations": lambda state: (state.backup_operations,),
+    "drills": lambda state: (state.drills,),
     "policies": lambda state: (state.policies,),
     "quotas": lambda state: (state.quotas,),
     "schedules": lambda state: (state.schedules, state.runs),
@@ -110,6 +112,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "members": lambda state: (state.members,),
     "pools": lambda state: (state.pools,),
     "bmcs": lambda state: (state.bmcs,),
+    "notifications": lambda state: (state.notifications,),
     "networks": lambda state: (state.networks, state.health),
     "security_groups": lambda state: (state.security_groups,),
     "ha": _ha,

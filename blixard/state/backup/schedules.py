@@ -24,6 +24,7 @@ from blixard.model.schedule import (
     RunRecord,
     ScheduleRecord,
 )
+from blixard.state import notifications
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -123,6 +124,11 @@ def end_run(state: ClusterState, command: c.Command, body: EndRun) -> RuleResult
         run = replace(run, failures=0, backup=body.backup, backup_ms=run.began_ms)
     else:
         run = replace(run, failures=run.failures + 1)
+        if run.failures == 1:  # The retries belong to the same event.
+            vm = state.vms[body.uuid]
+            state = notifications.with_scheduled_backup_failure(
+                state, vm, run.schedule, run.message
+            )
     return _with_run(state, run), body.uuid
 
 
@@ -152,6 +158,8 @@ def end_run_audit_fields(before: ClusterState, command: c.Command, body: EndRun)
 def _audit_values(spec: BackupScheduleSpec) -> dict[str, str]:
     fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
     del fields["keep"]
+    # The drill's command may be sensitive, so only the interval is audited.
+    fields["drill"] = spec.drill.every_seconds if spec.drill else 0
     fields["labels"] = tuple(sorted(map("=".join, spec.labels.items())))
     return {name: _format_value(value) for name, value in fields.items()}
 

@@ -62,6 +62,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "SetPoolRequest": {"spec": {"name": "a"}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
     "SetNetworkRequest": {"spec": {"name": "a"}},
+    "SetNotificationTargetRequest": {"spec": {"name": "a", "type": "webhook"}},
     "SetSecurityGroupRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
     "PrefetchVmImageRequest": {"on": ["n1"]},
@@ -127,6 +128,8 @@ def request(name: str, field: str, value: Any) -> tuple[str, dict[str, Any]]:
         return request("VmSpec", "placement", {field: value})
     if name == "Retention":
         return request("BackupScheduleSpec", "keep", {field: value})
+    if name == "DrillSchedule":
+        return request("BackupScheduleSpec", "drill", {"every_seconds": 60, field: value})
     if name == "Protect":
         return request("VmSpec", "protect", {field: value})
     cls, path = PARENT_FIELDS.get(name, (name, ""))
