@@ -36,6 +36,7 @@ export const ROUTES = [
   { path: "/backups/:tab?", section: "backups", load: () => import("../screens/backups/backups.js") },
   { path: "/access/:tab?", section: "access", load: () => import("../screens/access/access.js") },
   { path: "/audit", section: "audit", load: () => import("../screens/audit/audit.js") },
+  { path: "/notifications", section: "notifications", load: () => import("../screens/notifications/notifications.js") },
 
   { path: "/operations", section: "operations", load: () => import("../screens/operations/operation-list.js") },
   { path: "/operations/:id", section: "operations", load: () => import("../screens/operations/operation.js") },
@@ -74,6 +75,13 @@ export const SECTIONS = [
     icon: "operations",
     group: "Cluster",
     needs: "OperationService/ListOperations",
+  },
+  {
+    id: "notifications",
+    label: "Notifications",
+    icon: "mail",
+    group: "Cluster",
+    needs: "NotificationService/ListNotificationTargets",
   },
   {
     id: "access",

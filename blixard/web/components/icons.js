@@ -25,6 +25,7 @@ const PATHS = {
   operations: "M3 12h4l3-8l4 16l3-8h4",
   key: `${circle(8, 16, 4.5)}M11.2 12.8L20 4M17 7l3 3M14 10l2 2`,
   audit: `${box(5, 3, 14, 18)}M9 8h6M9 12h6M9 16h3`,
+  mail: `${box(3, 5, 18, 14)}M3.5 7l8.5 6l8.5-6`,
   console: `${box(3, 4, 18, 16)}M7 9l3 3l-3 3M13 15h4`,
   screen: `${box(3, 4, 18, 13)}M12 17v4M8 21h8`,
   keyboard: `${box(2, 6, 20, 12)}M6 10h.1M10 10h.1M14 10h.1M18 10h.1M8 14h8`,

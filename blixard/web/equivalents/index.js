@@ -6,6 +6,7 @@ import { ACCESS_MAPPINGS } from "./access.js";
 import { BACKUP_MAPPINGS } from "./backups.js";
 import { CLUSTER_MAPPINGS } from "./cluster.js";
 import { NETWORK_MAPPINGS } from "./networks.js";
+import { NOTIFICATION_MAPPINGS } from "./notifications.js";
 import { toShell } from "./shell.js";
 import { STORAGE_MAPPINGS } from "./storage.js";
 import { isEmpty } from "./values.js";
@@ -21,6 +22,7 @@ const MAPPINGS = {
   ...BACKUP_MAPPINGS,
   ...STORAGE_MAPPINGS,
   ...CLUSTER_MAPPINGS,
+  ...NOTIFICATION_MAPPINGS,
   ...ACCESS_MAPPINGS,
   ...NETWORK_MAPPINGS,
 };

@@ -34,6 +34,7 @@ ROUTES = (
     "/backups/schedules",
     "/backups/stores",
     "/operations",
+    "/notifications",
     "/access/tokens",
     "/access/sessions",
     "/access/quotas",

@@ -13,6 +13,8 @@ from blixard.model.pool import PoolSpec
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
+from tests.support.notifications import MailServer, WebhookServer
+from tests.support.security.certificates import certificates
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
 from tests.support.web.dialogs import press
@@ -137,6 +139,29 @@ def security_groups(cluster: WebCluster, _directory: Path) -> Rounds:
         case("set", "edited", [("Actions for edited", "Edit"), remove_rule], edit, edited),
         case("delete", "deleted", [("Actions for deleted", "Delete")], {}, None),
     ]
+
+
+@scenario("notification.set notification.delete")
+def notification_targets(cluster: WebCluster, _directory: Path) -> Rounds:
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        changes = {f"notification-target/{name}": expected}
+        return Case(f"notification.{kind}", "/notifications", [step], fields, changes)
+
+    with MailServer() as mail, WebhookServer() as hook:
+        for name in ("deleted", "edited"):
+            cluster.client.set_notification_target(hook.spec(name), url=hook.url)
+        new = {"spec.name": "ops", "spec.smtp_host": "127.0.0.1", "spec.smtp_port": str(mail.port)}
+        new |= {"spec.sender": "a@example.com", "spec.recipients": "b@example.com, c@example.com"}
+        new |= {"spec.ca_certificate": certificates().ca.decode()}
+        created = {"smtp_port": mail.port, "recipients": ["b@example.com", "c@example.com"]}
+        edit, edited = {"spec.min_severity": "critical"}, {"min_severity": "critical"}
+        yield [
+            case("set", "ops", "Create target", new, created),
+            case("set", "edited", ("Actions for edited", "Edit"), edit, edited),
+            case("delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+        ]
+        for name in ("ops", "edited"):
+            cluster.client.delete_notification_target(name)
 
 
 @scenario("session.end")

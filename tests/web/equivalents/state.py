@@ -97,6 +97,8 @@ def read_state(client: Client, calls: Path) -> State:
         # Not `_plain`, which takes a rule's address for a generated value.
         spec = msgspec.json.decode(msgspec.json.encode(group.spec))
         state[f"security-group/{group.spec.name}"] = spec | {"tenant": group.tenant}
+    for target in client.notification_targets():
+        state[f"notification-target/{target.spec.name}"] = _plain(target.spec)
     state["sessions"] = {"roles": sorted(session.role.value for session in client.sessions())}
     state |= {f"policy/{policy.name}": {"text": policy.text} for policy in client.policies()}
     state["image_rules"] = _plain(client.image_rules())
