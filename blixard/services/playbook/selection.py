@@ -23,6 +23,7 @@ class Section(StrEnum):
     IMAGES = "images"
     VOLUMES = "volumes"
     SCHEDULES = "backup schedules"
+    NOTIFICATION_TARGETS = "notification targets"
     QUOTAS = "quotas"
     POLICIES = "policies"
 
@@ -41,6 +42,7 @@ class Selection(NamedTuple):
 
 _Names = dict[Section, set[str]]
 _IMAGE_FIELDS = [field.name for field in SETTINGS if field.kind is Kind.IMAGE]
+_CLUSTER_SECTIONS = {Section.SETTINGS, Section.NOTIFICATION_TARGETS, Section.POLICIES}
 _TENANT_SECTIONS = {Section.SECURITY_GROUPS, Section.IMAGES, Section.VOLUMES, Section.SCHEDULES}
 """What a caller who is limited to tenants can manage. Other tasks would fail for that caller."""
 
@@ -63,7 +65,7 @@ def select(
         title = "the selected VMs"
     elif tenants := [request.tenant] if request.tenant else sorted(caller_tenants):
         title = f"tenant {', '.join(tenants)}"
-        for section in owners.keys() - {Section.SETTINGS, Section.POLICIES}:
+        for section in owners.keys() - _CLUSTER_SECTIONS:
             requested[section] = {key for key, owner in owners[section].items() if owner in tenants}
     else:
         title = "the cluster"
@@ -105,6 +107,10 @@ def _owners(state: ClusterState, caller_tenants: Collection[str]) -> dict[Sectio
         Section.QUOTAS: {tenant: tenant for tenant in state.quotas},
         Section.POLICIES: dict.fromkeys(state.policies, ""),
     }
+    if (
+        targets := state.notifications.targets
+    ):  # Otherwise most callers would get a useless warning.
+        owners[Section.NOTIFICATION_TARGETS] = dict.fromkeys(targets, "")
     if not caller_tenants:
         return owners
     return {

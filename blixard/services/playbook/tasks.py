@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError
+from blixard.model.notification import TargetType
+from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
@@ -49,6 +51,8 @@ class _PlayBuilder:
             tenant = {"tenant": schedule.tenant} if schedule.tenant else {}
             options = {"name": name, **tenant, **spec_options(schedule.spec)}
             self._add(f"Backup schedule {name}", "backup_schedule", options)
+        for name in self._names(Section.NOTIFICATION_TARGETS):
+            self._add_notification_target(self._state.notifications.targets[name])
         self._add_restrictions()
         if self._required_variables:
             self._play.tasks[:0] = _variable_check(self._required_variables)
@@ -172,6 +176,18 @@ class _PlayBuilder:
             return {"state": "started"}
         # For a guest that has shut itself down, `stopped` would change the desired state.
         return {"state": "stopped"} if vm.power is Power.STOPPED else {}
+
+    def _add_notification_target(self, target: TargetRecord) -> None:
+        spec, options = target.spec, spec_options(target.spec)
+        is_used = {
+            "password": bool(spec.username),
+            "url": spec.type is TargetType.WEBHOOK,
+            "headers": bool(target.header_names),
+        }
+        for secret in filter(is_used.get, is_used):
+            description = f"the {secret} of notification target {spec.name}"
+            options[secret] = self._variable(f"notification_{spec.name}_{secret}", description)
+        self._add(f"Notification target {spec.name}", "notification_target", options)
 
     def _add_restrictions(self) -> None:
         """Add quotas and policies. They come last, because older resources may violate them."""

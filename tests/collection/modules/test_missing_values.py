@@ -36,6 +36,7 @@ HARMLESS = {
     "NETWORK": "subnet mtu bridge trunk",
     "NODE": "reason",
     "NODE_INFO": "usage",
+    "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
     "POLICY": "text",
     "POOL": "path shared plain_directory",
     "SECURITY_GROUP": "description ingress.description egress.description",

@@ -117,10 +117,12 @@ async def test_the_examples_run(
     )
     text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # checksum lists require https
     text = re.sub(r"https?://[^/\s]+", vendor, text)
+    text = text.replace("mail.example.com", f"127.0.0.1\n    smtp_port: {vendor.split(':')[2]}")
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
     text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts
     tasks = yaml.safe_load(text)
-    secrets = "-e" + json.dumps({"vendor_password": "x", "vault_bmc_password": PASSWORD})
+    variables = dict.fromkeys(("vendor_password", "vault_smtp_password", "vault_pager_token"), "x")
+    secrets = "-e" + json.dumps(variables | {"vault_bmc_password": PASSWORD})
     with emulate_bmc(tasks[0]) if file.stem == "blixard_bmc" else nullcontext():
         done = await asyncio.to_thread(play, tasks, secrets, BLIXARD_ENDPOINT=endpoint)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr

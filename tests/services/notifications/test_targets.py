@@ -177,3 +177,25 @@ def test_invalid_settings_are_refused_without_repeating_a_secret(
     with pytest.raises(BlixardError) as refused:
         validate_request(r.SetNotificationTargetRequest(spec=spec, **secrets))
     assert refused.value.field == field and "secret" not in refused.value.message
+
+
+async def test_the_export_declares_targets_with_variables_for_their_secrets(
+    empty: InProcessNode, mail: MailServer, hook: WebhookServer
+) -> None:
+    async def export(**caller: Any) -> r.ExportPlaybookReply:
+        request = r.ExportPlaybookRequest()
+        return await empty.call("ClusterService/ExportPlaybook", request, **caller)
+
+    assert "notification" not in str(await export(role=Role.OPERATOR))
+    await empty.call(SET, mail.request(username="u", smtp_security=SmtpSecurity.TLS))
+    await empty.call(SET, replace(hook.request(), headers={"X-Key": "header-secret"}))
+    exported = await export()
+    assert set(exported.variables) == {
+        "notification_hook_url",
+        "notification_hook_headers",
+        "notification_mail_password",
+    }
+    assert "smtp_security: tls" in exported.playbook
+    limited = await export(role=Role.OPERATOR)
+    assert "example.com" not in limited.playbook
+    assert any("no notification targets" in warning for warning in limited.warnings)

@@ -25,6 +25,7 @@ action_groups:
     - blixard_network_info
     - blixard_node
     - blixard_node_info
+    - blixard_notification_target
     - blixard_old_disk
     - blixard_operation
     - blixard_operation_info
@@ -102,6 +103,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    notification_target:
+      redirect: blixard.core.blixard_notification_target
     old_disk:
       redirect: blixard.core.blixard_old_disk
     operation:
@@ -205,6 +208,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    notification_target:
+      redirect: blixard.core.blixard_notification_target
     old_disk:
       redirect: blixard.core.blixard_old_disk
     operation:

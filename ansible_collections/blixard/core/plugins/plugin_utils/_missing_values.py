@@ -83,6 +83,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     },
     "NETWORK_INFO": _filters("name", "node"),
     "NODE_INFO": _filters("name"),
+    "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OPERATION_INFO": _filters("id", "vm", "node"),
     "POLICY_INFO": _filters("name"),
     "POOL": {
