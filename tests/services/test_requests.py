@@ -254,8 +254,8 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.DeleteSecurityGroupRequest(name="never"),
     ),
     "NotificationService/SetNotificationTarget": (
-        r.SetNotificationTargetRequest(spec=HOOK, url="http://127.0.0.1:1/one"),
-        r.SetNotificationTargetRequest(spec=HOOK, url="http://127.0.0.1:1/two"),
+        r.SetNotificationTargetRequest(spec=HOOK, url="{far}/one"),
+        r.SetNotificationTargetRequest(spec=HOOK, url="{far}/two"),
     ),
     "NotificationService/DeleteNotificationTarget": (
         r.DeleteNotificationTargetRequest(name="hook"),
@@ -403,7 +403,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
     method = BY_KEY[key]
     if isinstance(request, r.ShareVmImageRequest):
         request = replace(request, path=request.path.replace("{import}", str(node.import_dir)))
-    if isinstance(request, r.FetchVmImageRequest):
+    if isinstance(request, r.FetchVmImageRequest | r.SetNotificationTargetRequest):
         request = replace(request, url=request.url.replace("{far}", node.remote_url))
     if getattr(request, "name", "") == "lost" or getattr(request, "id", "") == "{old}":
         old = await prepare_failover(node)
@@ -436,7 +436,7 @@ async def test_repeated_request_id_gets_the_same_reply_and_is_applied_once(
     request, other = REQUESTS[key]
     if isinstance(request, r.DeleteNotificationTargetRequest):
         setter = "NotificationService/SetNotificationTarget"
-        await node.call(setter, REQUESTS[setter][0])
+        await perform(node, setter, REQUESTS[setter][0])
     request_id = node.new_id()
     first = await perform(node, key, request, request_id=request_id)
     count = len(node.state.results)

@@ -43,6 +43,7 @@ OUTBOUND_METHODS = (
     "NodeService/EnterCluster",
     "ClusterService/JoinCluster",
     "MemberService/LocateMember",
+    "NotificationService/SetNotificationTarget",
 )
 """Methods that connect to an address in the request, which could be a real host if generated."""
 
