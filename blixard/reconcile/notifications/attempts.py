@@ -9,6 +9,7 @@ import structlog
 
 from blixard.model.errors import BlixardError
 from blixard.model.notification import Event
+from blixard.model.problem import Problem
 from blixard.model.replicated.notifications import TargetRecord
 from blixard.notifications.errors import DeliveryError
 from blixard.notifications.message import Message
@@ -52,6 +53,18 @@ async def attempt_delivery(
         _log.info("notification sent", target=name, events=len(events))
     ports.on_attempt(name, not attempt.error)
     return attempt
+
+
+async def current_problems(ports: NotificationPorts) -> tuple[list[Problem], frozenset[str]] | None:
+    """Return the result of `ports.find_problems`, or None after an error.
+
+    An error in a rule must not stop the daemon, because it would stop each new leader in turn.
+    """
+    try:
+        return await ports.find_problems()
+    except Exception:
+        _log.exception("failed to compute the list of problems for notifications")
+        return None
 
 
 async def has_quorum(ports: NotificationPorts) -> bool:

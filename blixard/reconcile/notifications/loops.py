@@ -7,19 +7,15 @@ from __future__ import annotations
 
 import asyncio
 
-import structlog
-
 from blixard.aiokit.tasks import cancel_and_wait_all
-from blixard.model.errors import BlixardError
 from blixard.model.problem import ProblemKind
 from blixard.reconcile.notifications import timers
+from blixard.reconcile.notifications.attempts import current_problems
 from blixard.reconcile.notifications.delivery import QueueDelivery
 from blixard.reconcile.notifications.ports import NotificationPorts
 from blixard.reconcile.notifications.problem_changes import ProblemChanges
 from blixard.reconcile.notifications.quorum_loss import QuorumLossReporter
 from blixard.reconcile.notifications.reporting import commit_report
-
-_log = structlog.get_logger(__name__)
 
 
 async def run_while_targets_exist(ports: NotificationPorts) -> None:
@@ -57,11 +53,9 @@ async def _watch_problems(ports: NotificationPorts) -> None:
 
 async def _report_changes(ports: NotificationPorts, changes: ProblemChanges) -> bool:
     """Commit the changes that are due. Return False if the current list is unknown."""
-    try:
-        problems, unobserved_nodes = await ports.find_problems()
-    except BlixardError as error:
-        _log.info("failed to compute the list of problems", error=str(error))
+    if (found := await current_problems(ports)) is None:
         return False
+    problems, unobserved_nodes = found
     if any(problem.kind == ProblemKind.NO_QUORUM for problem in problems):
         return False
     now = asyncio.get_running_loop().time()

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from blixard.model.notification import Event, problem_event
 from blixard.model.problem import Problem, ProblemKind
 from blixard.reconcile.notifications import timers
-from blixard.reconcile.notifications.attempts import attempt_delivery, has_quorum
+from blixard.reconcile.notifications.attempts import attempt_delivery, current_problems, has_quorum
 from blixard.reconcile.notifications.ports import NotificationPorts
 
 EVENTS_KEPT_MAX = 20
@@ -31,8 +31,8 @@ class QuorumLossReporter:
         """Raise an event for each lasting loss of the quorum and its end, until cancelled."""
         while True:
             await self._wait_until_lasting(quorum=False, seconds=timers.NO_QUORUM_SECONDS)
-            problems, _ = await self._ports.find_problems()
-            for problem in problems:
+            found = await current_problems(self._ports)
+            for problem in found[0] if found else ():
                 if problem.kind == ProblemKind.NO_QUORUM:
                     self._raise(problem, has_cleared=False)
                     await self._wait_until_lasting(quorum=True, seconds=timers.CLEAR_SECONDS)

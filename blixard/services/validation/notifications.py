@@ -84,9 +84,9 @@ _SPEC_RULES = {
 }
 SET_REQUEST_RULES = {
     "spec": Rule(lambda value, field: check_fields(value, _SPEC_RULES, f"{field}."), required=True),
-    "password": Rule(_check_password, {"maxLength": SECRET_LENGTH_MAX}),
+    "password": Rule(_check_password),
     "url": optional(Rule(_check_url, {"pattern": f"^{_URL.pattern}$"})),
-    "headers": Rule(_check_headers, {"maxProperties": HEADERS_MAX}),
+    "headers": Rule(_check_headers),
 }
 
 

@@ -9,6 +9,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.problem import Severity
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import WaitCondition
+from blixard.services.problems import service as problem_service
+from blixard.services.problems.rules import find_problems
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.notifications import DELETE, LIST, SET, TEST, MailServer, WebhookServer
 from tests.support.vm.backups import back_up, init
@@ -158,6 +160,20 @@ async def test_a_server_that_hangs_delays_no_other_target(
     for name in ("hook", "mail"):
         await node.call(DELETE, r.DeleteNotificationTargetRequest(name=name))
     assert not (node.state.notifications.queue or node.state.notifications.announced)
+
+
+async def test_an_error_in_a_rule_for_problems_does_not_stop_the_daemon(
+    node: InProcessNode, hook: WebhookServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_once(facts: object) -> None:
+        monkeypatch.setattr(problem_service, "find_problems", find_problems)
+        raise KeyError("a defect")
+
+    monkeypatch.setattr(problem_service, "find_problems", fail_once)
+    await node.call(SET, hook.request())
+    await cordon(node)
+    await until(lambda: received(hook, "node/n1"))
+    assert not node.defects
 
 
 async def test_a_cluster_without_targets_commits_nothing_for_a_failed_backup(
