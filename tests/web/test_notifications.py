@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import pytest
 from playwright.sync_api import expect
 
 from tests.support.notifications import URL_TOKEN, WebhookServer
-from tests.support.web.cluster import WebCluster
+from tests.support.web.cluster import WebCluster, web_cluster
 from tests.support.web.dialogs import choose
 from tests.web.conftest import Ui
 from tests.web.equivalents.case import Case, press_button
 
 pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def cluster() -> Iterator[WebCluster]:
+    """A cluster without the samples, whose problems would reach the webhook too."""
+    with web_cluster(filled=False) as started:
+        yield started
 
 
 def test_a_webhook_is_created_tested_and_deleted(ui: Ui, cluster: WebCluster) -> None:
