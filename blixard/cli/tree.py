@@ -293,7 +293,7 @@ _QUOTA = _group(
 )
 _NOTIFICATION = _group(
     "notification",
-    """Report problems by mail or webhook.
+    """Manage notifications by mail and webhook.
 
     The cluster notifies each target of problems, failovers and failed backups. See
     docs/operations/notifications.md.

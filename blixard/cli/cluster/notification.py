@@ -34,7 +34,13 @@ CaCertificate = Annotated[
 ]
 
 
-@command("notification set-mail")
+@command(
+    "notification set-mail",
+    option_groups={
+        "Connection to the mail server": "--smtp-port --smtp-security --username --password-file "
+        "--server-ca-file"
+    },
+)
 async def set_mail(
     session: Session,
     name: Name,
@@ -68,8 +74,9 @@ async def set_mail(
     """Create a mail target, or replace all of its settings.
 
     Examples:
-        blixard notification set-mail ops --smtp-host mail.example.com --username blixard \\
-        --password-file password --from blixard@example.com --to ops@example.com
+        blixard notification set-mail ops --smtp-host mail.example.com \\
+        --username blixard --password-file password \\
+        --from blixard@example.com --to ops@example.com
     """
     spec = NotificationTargetSpec(
         name=name,
@@ -137,7 +144,7 @@ async def set_webhook(
 
 @command("notification list", watchable=True)
 async def list_(session: Session) -> None:
-    """List the notification targets and the state of their deliveries.
+    """List the notification targets and their deliveries.
 
     Examples:
         blixard notification list
@@ -155,7 +162,7 @@ async def test(
         typer.Option(metavar="NAME", help="Node that sends. Default: the node that is contacted."),
     ] = "",
 ) -> None:
-    """Send a test message to a notification target.
+    """Check a notification target by sending a test message.
 
     The exit code is 0 only if the target has accepted the message. Any node may have to send
     notifications, so test each node.
@@ -171,7 +178,7 @@ async def test(
 
 @command("notification delete")
 async def delete(session: Session, name: Name) -> None:
-    """Remove a notification target, its secrets and its pending events.
+    """Remove a notification target and its pending events.
 
     Examples:
         blixard notification delete chat
