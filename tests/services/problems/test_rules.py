@@ -27,6 +27,7 @@ from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
+from blixard.model.replicated.notifications import ReportDelivery
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
@@ -40,6 +41,7 @@ from blixard.services.problems.rules import RESTORE_QUORUM, truncate
 from blixard.services.problems.service import LIST_METHODS
 from tests.cli.test_conventions import parse
 from tests.services.problems.world import RELAY, World
+from tests.state.notification_history import put_target
 from tests.support.remedies import advised_commands, find
 from tests.support.storage.pools import NFS3
 
@@ -59,6 +61,12 @@ def on_pool(world: World) -> None:
 def lose_bridge(world: World) -> None:
     world.commit(PutNetwork(spec=NetworkSpec(name="lan", bridge="br0")))
     world.report_health("n2", networks={"lan": "the host has no bridge br0: create the bridge"})
+
+
+def fail_notifications(world: World) -> None:
+    world.commit(put_target("ops"))
+    for _ in range(3):
+        world.commit(ReportDelivery("ops", "r", error="refused"))
 
 
 def lose_quorum(world: World) -> None:
@@ -203,6 +211,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("operation_failed", "operation/2b", "show 2b", [migration(OperationState.FAILED)]),
     ("backup_key_unusable", "store/nas", "--node n2",
      [observe("n2", backup_key_errors={"nas": "no key"})]),
+    ("notification_failing", "notification-target/ops", "test ops", [fail_notifications]),
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
     ("backup_failing", "schedule/often", "show often",
      [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
