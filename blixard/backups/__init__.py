@@ -18,4 +18,5 @@ Writing a backup proceeds as follows:
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
 `blixard.backups.cipher` encrypts the stores that have a key. `blixard.backups.browser` reads single
 files from a backup, and `blixard.backups.extract` writes a backup to disk images.
+`blixard.backups.offsite` copies a store to an S3 bucket.
 """

@@ -11,17 +11,28 @@ import os
 import time
 from collections.abc import Collection, Mapping, Sequence
 from itertools import groupby
+from typing import Protocol
 
 from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
-from blixard.backups.lease import Lease
 from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry
+from blixard.backups.store_io.path import StorePath
 
 RESERVE_BYTES = 8 << 20
 """Space that writers leave free, because pruning writes new packs before it frees old packs."""
 _RESCAN_SECONDS = 5.0
+
+
+class Publisher(Protocol):
+    """Adds files to a store: a lease on a directory, or a writer to a bucket."""
+
+    token: str
+    """The random start of the names of this writer's packs."""
+
+    def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
+        """Write a file atomically."""
 
 
 class ChunkStore:
@@ -36,7 +47,9 @@ class ChunkStore:
     :param lease: None for read-only use.
     """
 
-    def __init__(self, directory: StoreDirectory, index: ChunkIndex, lease: Lease | None) -> None:
+    def __init__(
+        self, directory: StoreDirectory, index: ChunkIndex, lease: Publisher | None
+    ) -> None:
         self.directory, self.index, self._lease = directory, index, lease
         self.pack_sizes: dict[str, int] = {}
         self.intact_packs: set[str] = set()
@@ -99,6 +112,23 @@ class ChunkStore:
                 self._reused_packs.add(pack)
         return missing_digests
 
+    def packs_of(self, digests: Sequence[bytes]) -> set[str]:
+        """Return packs that together hold the chunks, preferring intact packs.
+
+        The result can include the pack that is being filled.
+
+        :raises CorruptDataError: if a chunk is in no pack.
+        """
+        remaining = set(digests) - self._pack.entries.keys()
+        packs = set() if remaining.issuperset(digests) else {self._next_pack_name()}
+        for pack, entries in self._group_by_pack(self.pack_sizes, list(remaining)):
+            if found := remaining.intersection(entry.digest for entry in entries):
+                packs.add(pack)
+                remaining -= found
+        if remaining:
+            raise CorruptDataError("has chunks that are missing or damaged")
+        return packs
+
     def add(self, chunks: Mapping[bytes, bytes | memoryview]) -> None:
         """Add the chunks that the store does not have yet.
 
@@ -122,7 +152,7 @@ class ChunkStore:
         if not self._pack.entries:
             return
         self.directory.heartbeat()
-        name = f"{self._lease.token}-{self._packs_written:06x}"
+        name = self._next_pack_name()
         parts = self._pack.parts(name)
         size, free = sum(map(len, parts)), self.directory.free_bytes()
         if free is not None and free < size + self.reserve_bytes:
@@ -190,6 +220,10 @@ class ChunkStore:
             wanted = [entry for entry in entries if entry.digest not in chunks]
             chunks |= self.reader.read(pack, wanted)
         return chunks
+
+    def _next_pack_name(self) -> str:
+        assert self._lease is not None, "a writer holds a lease"
+        return f"{self._lease.token}-{self._packs_written:06x}"
 
     def _group_by_pack(
         self, pack_names: Collection[str], digests: Sequence[bytes]

@@ -186,16 +186,25 @@ def initialise(path: StorePath, cipher: Cipher) -> bool:
     ensure_directory(path)
     if (path / MARKER).exists():
         return False
-    _check_existing_backups(path, cipher)
-    marker = _Marker(cipher.store_format, os.urandom(6).hex(), cipher.key_id)
-    draft = path / f".{marker.id}"
+    marker = new_marker(path, cipher)
+    draft = path / f".{os.urandom(6).hex()}"
     try:
-        draft.create([msgspec.json.encode(marker), b"\n"])
+        draft.create([marker])
         draft.rename(path / MARKER)
     finally:
         draft.unlink(missing_ok=True)
     path.sync()
     return True
+
+
+def new_marker(path: StorePath, cipher: Cipher) -> bytes:
+    """Return the content of the marker file for a new store.
+
+    :raises BlixardError: if the store has backups that do not match the cipher's key.
+    """
+    _check_existing_backups(path, cipher)
+    marker = _Marker(cipher.store_format, os.urandom(6).hex(), cipher.key_id)
+    return msgspec.json.encode(marker) + b"\n"
 
 
 def ensure_directory(directory: StorePath) -> None:

@@ -25,7 +25,7 @@ import structlog
 
 from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
-from blixard.backups.chunks import ChunkStore
+from blixard.backups.chunks import ChunkStore, Publisher
 from blixard.backups.directory import StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
@@ -87,6 +87,7 @@ class OpenStore:
         # property's lock, so a store that hangs during opening would block every other store.
         self._directory: StoreDirectory | None = None
         self._chunks: ChunkStore | None = None
+        path.connection.on_progress = self.heartbeat_or_abort
 
     @property
     def directory(self) -> StoreDirectory:
@@ -105,13 +106,23 @@ class OpenStore:
     def chunks(self) -> ChunkStore:
         """The store's chunks. A writer must take its lease before the first access."""
         if self._chunks is None:
-            try:
-                self._chunks = self._open_chunks()
-            except sqlite3.Error as error:
-                if not self.discard_index(error):
-                    raise
-                self._chunks = self._open_chunks()
+            protects_packs = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
+            return self.open_chunks(self.lease if protects_packs else None)
         return self._chunks
+
+    def open_chunks(self, publisher: Publisher | None) -> ChunkStore:
+        """Open `chunks`, which then writes its packs through `publisher`."""
+        try:
+            self._chunks = self._open_chunks(publisher)
+        except sqlite3.Error as error:
+            if not self.discard_index(error):
+                raise
+            self._chunks = self._open_chunks(publisher)
+        return self._chunks
+
+    def location(self) -> str:
+        """Return where the store is, for display."""
+        return str(self.path)
 
     def initialise(self) -> bool:
         """Make the directory a store; return False if it already is one."""
@@ -172,13 +183,12 @@ class OpenStore:
         self.release_lease()
         self.path.connection.close()
 
-    def _open_chunks(self) -> ChunkStore:
+    def _open_chunks(self, publisher: Publisher | None) -> ChunkStore:
         directory = self.directory
         with ExitStack() as stack:
             chunk_index = ChunkIndex(self.index_path, self.heartbeat)
             stack.callback(chunk_index.close)
-            protects_packs = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
-            chunks = ChunkStore(directory, chunk_index, self.lease if protects_packs else None)
+            chunks = ChunkStore(directory, chunk_index, publisher)
             stack.callback(chunks.close)
             self._stack.push(stack.pop_all())
         return chunks

@@ -11,9 +11,11 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+from blixard.aiokit.blocking import in_thread
 from blixard.backups.health import StoreHealth, read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
+from blixard.backups.offsite.bucket import OpenBucket, not_a_directory_error
 from blixard.backups.pruning import Pruner, PruneResult
 from blixard.backups.store_handle import OpenStore, StoreHandle, node_prefix, unresponsive_error
 from blixard.backups.store_io.path import Connection, StorePath
@@ -37,6 +39,8 @@ PRUNE_TRIES = 20
 class BackupStores:
     """The backup stores of one node.
 
+    :param paths: the directory of each store that can receive backups.
+    :param buckets: the bucket file of each store that is an S3 bucket.
     :param indexes: the directory for the node's chunk indexes.
     :param owner: returns a string that identifies this node among all nodes of all clusters.
     :param keys: the key file of each encrypted store.
@@ -56,14 +60,20 @@ class BackupStores:
         keys: Mapping[str, Path],
         old_keys: Sequence[Path] = (),
         node: str = "",
+        buckets: Mapping[str, Path] | None = None,
     ) -> None:
+        self.buckets = buckets or {}
         self.paths, self.keys, self.old_keys = paths, keys, old_keys
         self._indexes, self._owner, self._node = indexes, owner, node
         # For each running job, the IDs of the mounts that contained its store when the job began.
-        self._handles: dict[str, dict[StoreHandle, list[str]]] = {name: {} for name in paths}
+        self._handles: dict[str, dict[StoreHandle, list[str]]] = {
+            name: {} for name in (*paths, *self.buckets)
+        }
         self._held_leases: set[str] = set()
         self._prune_locks = {name: asyncio.Lock() for name in paths}
-        self._processes = {name: IoProcess(name, on_failure) for name in paths}
+        self._processes = {
+            name: IoProcess(name, on_failure, self.buckets.get(name)) for name in self._handles
+        }
         self.backup_slots = {name: asyncio.Semaphore(CONCURRENT_BACKUPS_MAX) for name in paths}
         self.browser_slots = asyncio.Semaphore(BROWSERS_MAX)
         self.images: dict[tuple[str, str], StoredContent] = {}
@@ -74,24 +84,33 @@ class BackupStores:
         """For each store, why the key did not open it at the last attempt, or ''."""
 
     def resolve_name(self, name: str) -> str:
-        """Resolve a store name; '' means the only store.
+        """Resolve a store name; '' means the only directory, or else the only bucket.
 
         :raises BlixardError: if there is no such store, or the name is '' and there are several.
         """
-        known = ", ".join(sorted(self.paths))
-        if not self.paths:
+        known, defaults = ", ".join(sorted(self._handles)), self.paths or self.buckets
+        if not defaults:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 "the node has no backup store: add a directory to its setting backup.stores, for "
                 'example stores = { nas = "/mnt/nas/blixard" }, and restart the node',
                 field="store",
             )
-        if not name and len(self.paths) > 1:
+        if not name and len(defaults) > 1:
             raise invalid("store", f"missing: specify one of {known}")
-        if name and name not in self.paths:
+        if name and name not in self._handles:
             message = f"the node has no backup store {shown(name)} (stores: {known})"
             raise BlixardError(Code.NOT_FOUND, message, field="store")
-        return name or known
+        return name or next(iter(defaults))
+
+    def resolve_directory(self, name: str) -> str:
+        """Resolve a store name for a job that cannot use a bucket.
+
+        :raises BlixardError: as `resolve_name` does, or if the store is a bucket.
+        """
+        if (name := self.resolve_name(name)) in self.buckets:
+            raise not_a_directory_error(name)
+        return name
 
     @asynccontextmanager
     async def open_store(self, name: str, *, indexed: bool = True) -> AsyncIterator[StoreHandle]:
@@ -102,21 +121,21 @@ class BackupStores:
         :raises BlixardError: if the name is unknown, or the store is too busy or known to hang.
         """
         name = self.resolve_name(name)
-        handles = self._handles[name]
-        mounts = _mounts_above(self.paths[name])
+        handles, path = self._handles[name], self.buckets.get(name) or self.paths[name]
+        mounts = _mounts_above(path)
         # Refuse a new job while an earlier job hangs, unless the store has been remounted since
         # that job began. After a remount, the earlier job is stuck in the old mount, and the new
         # mount may work.
         if any(handle.is_hung and job_mounts == mounts for handle, job_mounts in handles.items()):
-            raise unresponsive_error(name, self.paths[name])
+            raise unresponsive_error(name, path)
         if len(handles) >= HANDLES_MAX:
             message = f"backup store {name} is already serving {HANDLES_MAX} requests: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
-        root = StorePath(self.paths[name], Connection(local_end))
-        store = OpenStore(
+        root = StorePath(path, Connection(local_end))
+        store = (OpenBucket if name in self.buckets else OpenStore)(
             name,
             root,
             index if indexed else None,
@@ -147,25 +166,28 @@ class BackupStores:
         :raises BlixardError: if the store is unknown, or cannot be read or written.
         """
         async with self.open_store(name) as handle:
-            return await handle.run(OpenStore.initialise)
+            return await handle.run(lambda store: store.initialise())
 
     async def describe(self, name: str) -> VmBackupStore:
-        """Return a store's status. Write access is tested by creating a lease in the store."""
+        """Return a store's status. Write access to a directory is tested by creating a lease."""
         id_, key_id, free, problem, health = "", "", 0, "", StoreHealth()
+        location = str(self.buckets.get(name) or self.paths[name])
         try:
             async with self.open_store(name) as handle:
+                location = await handle.run(lambda store: store.location())
                 id_ = await handle.run(lambda store: store.directory.id)
                 key_id = await handle.run(lambda store: store.directory.cipher.key_id)
                 free = await handle.run(lambda store: store.directory.free_bytes() or 0)
                 health = await handle.run(lambda store: read_health(store.directory))
                 self.health[name] = health
-                await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
+                if name in self.paths:
+                    await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         except BlixardError as error:
             # A status is always shown together with its node.
             problem = error.message.removeprefix(node_prefix(self._node))
         return VmBackupStore(
             name=name,
-            path=str(self.paths[name]),
+            path=location,
             id=id_,
             free_bytes=free,
             problem=problem,
@@ -174,6 +196,7 @@ class BackupStores:
             scrubbed_at_ms=health.scrub.finished_at_ms,
             encrypted=name in self.keys,
             key_id=key_id,
+            is_bucket=name in self.buckets,
         )
 
     async def refresh_health(self, name: str) -> None:
@@ -189,6 +212,8 @@ class BackupStores:
 
         :raises BlixardError: if the store is unknown, or cannot be read or written.
         """
+        if self.resolve_name(name) in self.buckets:
+            return PruneResult(blocker="only the runs of its off-site copy free space in a bucket")
         async with self._prune_locks[self.resolve_name(name)], self.open_store(name) as handle:
             for tries_left in reversed(range(tries)):
                 if (freed := await handle.run(_try_prune)) is not None:
@@ -205,16 +230,17 @@ class BackupStores:
 
 @asynccontextmanager
 async def open_directory(path: Path, key: Path | None) -> AsyncIterator[BackupStores]:
-    """Provide a directory as the only store, for reading outside a daemon.
+    """Provide a directory, or the bucket of a bucket file, as the only store, outside a daemon.
 
     Outside a daemon there is no cached chunk index, so jobs that read chunks must pass
     ``indexed=False``.
 
     :param path: an absolute path.
     """
-    name = path.name
+    name, is_bucket = path.name, await in_thread(path.is_file)
     stores = BackupStores(
-        {name: path},
+        {} if is_bucket else {name: path},
+        buckets={name: path} if is_bucket else {},
         indexes=Path(os.devnull),
         owner=socket.gethostname,
         # A failure of the IO process needs no handler, because the job then loses its connection

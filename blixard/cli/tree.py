@@ -77,6 +77,16 @@ _SCHEDULE = _group(
     "Schedule backups and set their retention.",
     *_commands("backup.schedule", "set list show delete prune"),
 )
+_OFFSITE = _group(
+    "offsite",
+    """Copy a backup store to an S3 bucket.
+
+    To list, verify or restore the backups in a bucket, give its name to --store. See
+    docs/guides/offsite-copies.md.
+    """,
+    *_commands("backup.offsite", "set list show run delete"),
+    *_commands("backup.offsite_state", "fetch-state"),
+)
 _BACKUP = Group(
     "backup",
     """Back up and restore VMs with their disks.
@@ -91,7 +101,7 @@ _BACKUP = Group(
             *_commands("backup.files", "files restore-file"),
             *_commands("backup.extract", "extract"),
         ),
-        "Backup stores": _commands("backup.stores", "stores init keygen prune"),
+        "Backup stores": (*_commands("backup.stores", "stores init keygen prune"), _OFFSITE),
     },
     default="create",
 )

@@ -26,6 +26,7 @@ from blixard.client.calls.images import ImageCalls
 from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
+from blixard.client.calls.offsite import OffsiteCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.pools import PoolCalls
 from blixard.client.calls.schedules import ScheduleCalls
@@ -67,6 +68,7 @@ class AsyncClient(
     AccessCalls,
     SessionCalls,
     ScheduleCalls,
+    OffsiteCalls,
     MemberCalls,
     ClusterCalls,
     WatchCalls,

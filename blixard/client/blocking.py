@@ -226,6 +226,11 @@ class Client:
     backup_schedules = _blocking(AsyncClient.backup_schedules)
     delete_backup_schedule = _blocking(AsyncClient.delete_backup_schedule)
     prune_backup_schedule = _blocking(AsyncClient.prune_backup_schedule)
+    set_offsite_copy = _blocking(AsyncClient.set_offsite_copy)
+    offsite_copies = _blocking(AsyncClient.offsite_copies)
+    start_offsite_copy = _blocking(AsyncClient.start_offsite_copy)
+    run_offsite_copy = _blocking(AsyncClient.run_offsite_copy)
+    delete_offsite_copy = _blocking(AsyncClient.delete_offsite_copy)
 
     members = _blocking(AsyncClient.members)
     set_member_role = _blocking(AsyncClient.set_member_role)

@@ -65,10 +65,17 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         )
     # Reject an encryption key whose backup store is not configured. Otherwise, a misspelled store
     # name in backup.keys would leave the intended store unencrypted.
-    for store in sorted(settings.backup.keys.keys() - settings.backup.stores.keys()):
+    stores, buckets = settings.backup.stores.keys(), settings.backup.buckets.keys()
+    for store in sorted(settings.backup.keys.keys() - stores - buckets):
         yield Conflict(
-            ("backup.keys", "backup.stores"),
-            f"{format_value(store)} is not a store: use a name from backup.stores",
+            ("backup.keys", "backup.stores", "backup.buckets"),
+            f"{format_value(store)} is not a store: use a name from backup.stores or "
+            "backup.buckets",
+        )
+    for store in sorted(stores & buckets):
+        yield Conflict(
+            ("backup.buckets", "backup.stores"),
+            f"{format_value(store)} is also in backup.stores: give the bucket another name",
         )
     yield from _relay_conflicts(settings)
     yield from _etcd_conflicts(settings)

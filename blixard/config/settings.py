@@ -411,6 +411,14 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
             form="path",
         ),
     ] = field(default_factory=dict)
+    buckets: Annotated[
+        Mapping[str, str],
+        _meta(
+            "S3 buckets for off-site copies: a bucket file for each store name, readable only by "
+            "root. The file has the endpoint, the bucket's name and the credentials.",
+            form="path",
+        ),
+    ] = field(default_factory=dict)
     keys: Annotated[
         Mapping[str, str],
         _meta(

@@ -16,6 +16,7 @@ from blixard.daemon.backup.stores import (
     make_backup_stores,
     start_scrubs,
     update_backup_store_gauges,
+    update_offsite_gauges,
 )
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
@@ -41,6 +42,7 @@ from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
@@ -218,6 +220,7 @@ class NodeRuntime:
             sweep=self.pipeline.import_tracker.sweep,
             on_failure=on_failure,
         )
+        self._offsite_loop = OffsiteLoop(self.node_ctx.backup_ports, on_failure)
         self._schedule_loop = ScheduleLoop(
             self.node_ctx.backup_ports,
             SchedulePolicies(self.node_ctx, self.pipeline.authorizer),
@@ -308,6 +311,7 @@ class NodeRuntime:
         )
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
+        self._offsite_loop.start()
         self._schedule_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
@@ -321,6 +325,7 @@ class NodeRuntime:
             for loop in (
                 self._image_loop,
                 self.cluster_loops,
+                self._offsite_loop,
                 self._schedule_loop,
                 self.health_loop,
             ):
@@ -346,6 +351,7 @@ class NodeRuntime:
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
+        update_offsite_gauges(metrics, node.state, node_ctx.now_ms())
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
         update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)

@@ -55,6 +55,7 @@ class ProblemKind(StrEnum):
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"
     BACKUP_DAMAGED = "backup_damaged"
     BACKUP_FAILING = "backup_failing"
+    OFFSITE_COPY_FAILING = "offsite_copy_failing"
     OPERATION_FAILED = "operation_failed"
     OLD_DISK = "old_disk"
 

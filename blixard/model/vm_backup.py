@@ -71,6 +71,9 @@ class VmBackupStore(Value, frozen=True):
 
     `encrypted` means that the node is configured with an encryption key for the store. `key_id`
     identifies that key; it is '' until the node has opened the store successfully with the key.
+
+    `is_bucket` marks an S3 bucket, which receives only off-site copies. Its `path` is its URL, and
+    its `problem` explains why it cannot be read.
     """
 
     name: str = ""
@@ -83,6 +86,7 @@ class VmBackupStore(Value, frozen=True):
     scrubbed_at_ms: int = 0
     encrypted: bool = False
     key_id: str = ""
+    is_bucket: bool = False
 
 
 class FileKind(StrEnum):

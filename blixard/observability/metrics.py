@@ -32,6 +32,7 @@ from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.offsite_metrics import OffsiteMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.observability.problem_metrics import ProblemMetrics
@@ -102,6 +103,7 @@ class Metrics:
         self.cluster = ClusterMetrics(self.registry)
         self.node = NodeMetrics(self.registry)
         self.schedules = ScheduleMetrics(self.registry)
+        self.offsite = OffsiteMetrics(self.registry)
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)

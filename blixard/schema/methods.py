@@ -149,6 +149,7 @@ _VOLUME = _Service("VolumeService", ServiceGroup.VM_OPS, ResourceKind.VOLUME)
 _IMAGE = _Service("VmImageService", ServiceGroup.VM_IMAGES, ResourceKind.IMAGE)
 _OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.OPERATION)
 _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
+_OFFSITE = _Service("OffsiteCopyService")
 _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
@@ -335,6 +336,10 @@ METHODS: tuple[Method, ...] = (
     _row(_SCHEDULE, r.DeleteBackupScheduleRequest, r.BackupScheduleReply, "vm.write", _REPLICATED),
     _row(_SCHEDULE, r.PruneBackupScheduleRequest, r.PruneBackupScheduleReply, "vm.write", _LOCAL,
          waits=True, where=Routing.NODE),
+    _row(_OFFSITE, r.SetOffsiteCopyRequest, r.OffsiteCopyReply, "offsite.write", _REPLICATED),
+    _row(_OFFSITE, r.ListOffsiteCopiesRequest, r.ListOffsiteCopiesReply),
+    _row(_OFFSITE, r.StartOffsiteCopyRequest, r.OffsiteCopyReply, "offsite.write", _REPLICATED),
+    _row(_OFFSITE, r.DeleteOffsiteCopyRequest, r.OffsiteCopyReply, "offsite.write", _REPLICATED),
     _row(_VM, r.MigrateVmRequest, r.MigrateVmReply, "vm.write", _REPLICATED,
          group=ServiceGroup.MIGRATION),
     _row(_OPERATION, r.ListOperationsRequest, r.ListOperationsReply),

@@ -42,6 +42,7 @@ class Permission(StrEnum):
     PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
     NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
     RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
+    OFFSITE_WRITE = "offsite.write"  # set, start and delete the off-site copies of backup stores
     POOL_WRITE = "pool.write"  # create, change and delete storage pools
 
 

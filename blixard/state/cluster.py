@@ -20,6 +20,7 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -95,7 +96,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
     `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256;
-    storage `pools` by name.
+    storage `pools` by name; `offsite_copies` by the name of their bucket.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
     `security_groups` holds the security groups by name. `health` holds the reports of the nodes
@@ -145,6 +146,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
+    offsite_copies: HashTrieMap[str, OffsiteCopyRecord] = HashTrieMap()
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()

@@ -19,6 +19,7 @@ from blixard.model.base import Value
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -101,6 +102,7 @@ class Snapshot(Value, frozen=True):
     health: dict[str, NodeHealth] | UnsetType = UNSET
     deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
     vm_retention_seconds: int | UnsetType = UNSET
+    offsite_copies: list[OffsiteCopyRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -165,6 +167,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
+            offsite_copies=[record for _, record in sorted(state.offsite_copies.items())] or UNSET,
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
@@ -266,6 +269,9 @@ def decode(data: bytes) -> ClusterState:
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.index_runs(snapshot.runs or ()),
+        offsite_copies=HashTrieMap(
+            {record.spec.name: record for record in snapshot.offsite_copies or ()}
+        ),
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),

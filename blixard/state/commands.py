@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from blixard.model import offsite as o
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.replicated import bmc, deleted_vms, ha
@@ -38,7 +39,7 @@ from blixard.state import (
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
-from blixard.state.backup import imports, restores, schedules
+from blixard.state.backup import imports, offsite, restores, schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import boot_traces, replicas
@@ -271,6 +272,28 @@ COMMANDS: Mapping[type, CommandSpec] = {
         schedules.end_run_audit_fields,
         permits.check_proposer,
         level=s.SCHEDULES_LEVEL,
+    ),
+    o.PutOffsiteCopy: CommandSpec(
+        offsite.put, "offsite-copy/{0.spec.name}", offsite.put_audit_fields, level=o.OFFSITE_LEVEL
+    ),
+    o.DropOffsiteCopy: CommandSpec(
+        offsite.drop,
+        "offsite-copy/{0.name}",
+        audit_descriptions.deletion_fields,
+        level=o.OFFSITE_LEVEL,
+    ),
+    o.RequestOffsiteRun: CommandSpec(
+        offsite.request_run,
+        "offsite-copy/{0.name}",
+        offsite.request_audit_fields,
+        level=o.OFFSITE_LEVEL,
+    ),
+    o.BeginOffsiteRun: CommandSpec(offsite.begin_run, "", level=o.OFFSITE_LEVEL),
+    o.EndOffsiteRun: CommandSpec(
+        offsite.end_run,
+        "offsite-copy/{0.name}",
+        offsite.end_run_audit_fields,
+        level=o.OFFSITE_LEVEL,
     ),
     c.PlaceImage: CommandSpec(
         replicas.set_placement,

@@ -96,6 +96,7 @@ class Scope:
             fields["old_disks"] = HashTrieMap(own)
         fields["deleted_vms"] = self._visible_deleted_vms(state.deleted_vms)
         fields["schedules"] = self._visible_schedules(state.schedules)
+        fields["offsite_copies"] = HashTrieMap()  # their errors can name the VMs of any tenant
         fields["networks"] = self._visible_networks(state.networks)
         fields["security_groups"] = self._visible_groups(state.security_groups)
         return ScopedState(**fields, tenants=self._tenants)

@@ -29,6 +29,7 @@ ROLES_BY_PERMISSION = {
     "quota.write": "admin",
     "image.rules": "admin",
     "platform.write": "admin",
+    "offsite.write": "admin",
     "pool.write": "admin",
     "retention.write": "admin",
     "placement.write": "admin",

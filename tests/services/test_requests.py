@@ -20,6 +20,7 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkSpec
+from blixard.model.offsite import OffsiteCopySpec, PutOffsiteCopy
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
@@ -209,6 +210,18 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.DeleteBackupScheduleRequest(name="old"),
         r.DeleteBackupScheduleRequest(name="night"),
     ),
+    "OffsiteCopyService/SetOffsiteCopy": (
+        r.SetOffsiteCopyRequest(OffsiteCopySpec("old", paused=False), ("paused",)),
+        r.SetOffsiteCopyRequest(OffsiteCopySpec("old", paused=True), ("paused",)),
+    ),
+    "OffsiteCopyService/StartOffsiteCopy": (
+        r.StartOffsiteCopyRequest(name="old"),
+        r.StartOffsiteCopyRequest(name="other"),
+    ),
+    "OffsiteCopyService/DeleteOffsiteCopy": (
+        r.DeleteOffsiteCopyRequest(name="old"),
+        r.DeleteOffsiteCopyRequest(name="other"),
+    ),
     "PolicyService/SetPolicy": (
         g.SetPolicyRequest(name="night", text=POLICY),
         g.SetPolicyRequest(name="day", text=POLICY),
@@ -333,6 +346,8 @@ async def prepare(node: InProcessNode) -> None:
     old = g.SetPolicyRequest(name="old", text=POLICY)
     await node.call("PolicyService/SetPolicy", old)
     await node.propose(PutSchedule(spec=SCHEDULE))
+    copy = OffsiteCopySpec(name="old", store="nas", every_seconds=3600, paused=True)
+    await node.propose(PutOffsiteCopy(spec=copy))
     limits = g.SetTenantQuotaRequest(tenant="old", limits=Amounts(vms=1))
     await node.call("QuotaService/SetTenantQuota", limits)
     old_pool = PoolSpec(name="old", path="/nonexistent/old")

@@ -21,6 +21,7 @@ from unittest.mock import patch
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model import offsite as o
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
@@ -57,6 +58,7 @@ from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import DeletionProtection, VolumeReport
+from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
@@ -89,6 +91,7 @@ async def recording_node() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
         patch.object(StateMachine, "apply", record_entry),
         patch.object(MigrationLoop, "start"),  # this script proposes for both sides of a migration
         patch.object(ScheduleLoop, "start"),
+        patch.object(OffsiteLoop, "start"),
     ):
         node = InProcessNode(Path(directory))
         await node.start()
@@ -553,8 +556,27 @@ async def schedules(node: InProcessNode) -> None:
         ):
             await node.propose(body)
     await node.propose(DropSchedule(name="dropped", expect_revision=2))
+    await offsite_copies(node)
     limited = QuotaRecord(tenant="timed", limits=Amounts(), backup_limits=BackupAmounts(backups=3))
     await node.propose(c.PutQuota(quota=limited))
+
+
+async def offsite_copies(node: InProcessNode) -> None:
+    """Propose off-site copies and their runs. The node's loop for them is disabled."""
+    for name in ("kept", "dropped"):
+        spec = o.OffsiteCopySpec(name=name, store="nas", every_seconds=60, lock_days=7)
+        for body in (
+            *[o.PutOffsiteCopy(spec=spec)] * 2,
+            *[o.BeginOffsiteRun(name=name, number=1, expect_revision=1)] * 2,
+            *[o.EndOffsiteRun(name=name, number=1, message="no route")] * 2,
+            o.RequestOffsiteRun(name=name),
+            o.BeginOffsiteRun(name=name, number=2, expect_revision=1),
+            o.EndOffsiteRun(name=name, number=2, result=o.OffsiteResult(backups=3)),
+            o.PutOffsiteCopy(spec=replace(spec, paused=True), expect_revision=1),
+        ):
+            await node.propose(body)
+    for _ in range(2):
+        await node.propose(o.DropOffsiteCopy(name="dropped"))
 
 
 async def drains(node: InProcessNode) -> None:

@@ -66,6 +66,7 @@ TABLES = {
     # A token can have several tenants, which its audit record lists as fields.
     "tokens": Table("tokens", None, "blixard.services.access.delegation"),
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
+    "offsite_copies": Table("offsite_copies"),
     **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
     **{name: Table(name) for name in ("members", "enrolments", "policies", "bmcs")},
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),

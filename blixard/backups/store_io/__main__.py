@@ -6,7 +6,7 @@ daemon.
 Each connection gets a thread, so the main thread never touches the store and always notices that
 the daemon has ended. The process keeps the daemon's user and capabilities, because the store's
 directory may belong to any user. To limit the risk of these privileges, the process parses nothing
-that it reads from the store.
+that it reads from a directory. The process of a bucket parses only the S3 server's responses.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import socket
 import sys
 import threading
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
@@ -51,7 +52,18 @@ def main() -> None:
         if message is None:
             os._exit(0)  # without waiting for threads that a hung mount has blocked
         for fd in connections:
-            threading.Thread(target=serve, args=[socket.socket(fileno=fd)], daemon=True).start()
+            arguments = [socket.socket(fileno=fd), message.bucket_file]
+            threading.Thread(target=_serve, args=arguments, daemon=True).start()
+
+
+def _serve(connection: socket.socket, bucket_file: bytes) -> None:
+    if not bucket_file:
+        serve(connection)
+        return
+    # Importing boto3 takes time and memory, which the process of a directory does not need.
+    from blixard.backups.store_io.s3 import server as s3_server  # noqa: PLC0415
+
+    s3_server.serve(connection, Path(os.fsdecode(bucket_file)))
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import socket
 import stat
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import PurePath
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io import protocol
-from blixard.backups.store_io.protocol import Operation, Reply, Request
+from blixard.backups.store_io.protocol import BucketError, Operation, Reply, Request
 
 
 class Connection:
@@ -26,6 +26,8 @@ class Connection:
 
     def __init__(self, stream: socket.socket) -> None:
         self._stream = stream
+        self.on_progress: Callable[[], None] = lambda: None
+        """Called while a long operation makes progress. May raise to end the connection."""
 
     def call(
         self, request: Request, payload: Sequence[bytes | bytearray] = ()
@@ -33,6 +35,11 @@ class Connection:
         """Send a request; return the reply and the data of each range that was read."""
         protocol.send(self._stream, request, payload)
         reply, payload_bytes = protocol.receive(self._stream, Reply)
+        while reply.is_pending:
+            self._report_progress()
+            reply, payload_bytes = protocol.receive(self._stream, Reply)
+        if reply.message:
+            raise BucketError(reply.message, reply.errno)
         if reply.errno:
             raise OSError(reply.errno, os.strerror(reply.errno), os.fsdecode(request.path))
         lengths = reply.numbers if request.operation is Operation.READ else ()
@@ -42,6 +49,14 @@ class Connection:
     def close(self) -> None:
         """Close the socket. The IO process then closes the files that are still open."""
         self._stream.close()
+
+    def _report_progress(self) -> None:
+        try:
+            self.on_progress()
+        except BaseException:
+            # The reply is still outstanding, and the next call would mistake it for its own.
+            self.close()
+            raise
 
 
 class Stat(NamedTuple):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from pathlib import Path
 
 import msgspec
 
@@ -19,9 +20,16 @@ class IoProcess:
     """A store's IO process, which starts on first use and exits after being idle for a while.
 
     :param on_failure: called on an unexpected exception in the task that watches the process.
+    :param bucket_file: the store's bucket file, if the store is an S3 bucket.
     """
 
-    def __init__(self, store: str, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self,
+        store: str,
+        on_failure: Callable[[BaseException], None],
+        bucket_file: Path | None = None,
+    ) -> None:
+        self._connect = Connect(b"" if bucket_file is None else bytes(bucket_file))
         self._kind: SidecarKind[Idle] = SidecarKind(
             "blixard.backups.store_io",
             f"the IO process of backup store {store}",
@@ -45,7 +53,7 @@ class IoProcess:
         """
         sidecar = await self._supervisor.ensure_running()
         try:
-            await sidecar.send(Connect(), [connection])
+            await sidecar.send(self._connect, [connection])
         except ConnectionError as error:
             raise self._supervisor.exited_error() from error
 

@@ -7,6 +7,7 @@ Paths are bytes because file names need not be valid UTF-8.
 
 from __future__ import annotations
 
+import errno
 import socket
 import struct
 from collections.abc import Sequence
@@ -26,7 +27,11 @@ class Connect(Message, frozen=True):
     """Asks the IO process to serve the socket that is attached to this control message.
 
     This message is also sent once without a socket, as the startup message of a new process.
+
+    `bucket_file` is the path of the store's bucket file, or empty if the store is a directory.
     """
+
+    bucket_file: bytes = b""
 
 
 class Operation(IntEnum):
@@ -46,6 +51,11 @@ class Operation(IntEnum):
     UNLINK = auto()
     REMOVE_TREE = auto()
     SYNC = auto()
+    # Only for buckets; see `blixard.backups.offsite.bucket`.
+    URL = auto()
+    UPLOAD = auto()
+    LOCKS = auto()
+    EXTEND_LOCKS = auto()
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
@@ -56,14 +66,28 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
     names: Sequence[bytes] = ()
     handle: int = -1
     ranges: Sequence[tuple[int, int]] = ()
+    numbers: Sequence[int] = ()
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
-    """The result of a request. `errno` is 0 on success."""
+    """The result of a request. `errno` is 0 on success.
+
+    `message` is the text of a `BucketError`. A reply with `is_pending` only reports progress, and
+    another reply follows.
+    """
 
     numbers: Sequence[int] = ()
     names: Sequence[bytes] = ()
     errno: int = 0
+    message: str = ""
+    is_pending: bool = False
+
+
+class BucketError(OSError):
+    """An operation on a bucket has failed. The number is never EIO, which counts as damage."""
+
+    def __init__(self, message: str, number: int = errno.EREMOTEIO) -> None:
+        super().__init__(number, message)
 
 
 class DisconnectedError(OSError):

@@ -26,7 +26,9 @@ async def extract(
     directory: Annotated[
         Path,
         typer.Argument(
-            metavar="DIRECTORY", help="Directory of the backup store.", resolve_path=True
+            metavar="DIRECTORY",
+            help="Directory of the backup store, or the bucket file of an off-site copy.",
+            resolve_path=True,
         ),
     ],
     name: Annotated[
@@ -45,9 +47,9 @@ async def extract(
 ) -> None:
     """Restore a backup to disk images, without a cluster.
 
-    This command reads the store's directory on this machine, and needs no daemon. An encrypted
-    store needs --key. The command writes each disk as a sparse raw image, and the VM's definition
-    as vm.json.
+    This command reads the store's directory or bucket from this machine, and needs no daemon. An
+    encrypted store needs --key. The command writes each disk as a sparse raw image, and the VM's
+    definition as vm.json.
 
     Examples:
         blixard vm backup extract /mnt/nas/blixard --key nas.key

@@ -13,7 +13,7 @@ Store = Annotated[
     typer.Option(
         "--store",
         metavar="STORE",
-        help="Backup store, as named in the setting backup.stores. Optional if there is only one.",
+        help="Name in backup.stores or backup.buckets. Optional if there is only one store.",
     ),
 ]
 Node = Annotated[

@@ -279,9 +279,14 @@ def _format_selection(spec: BackupScheduleSpec) -> str:
 def _format_timing(spec: BackupScheduleSpec) -> str:
     if spec.at:
         return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
+    return format_interval(spec.every_seconds)
+
+
+def format_interval(every_seconds: int) -> str:
+    """Format an interval in the largest unit that divides it, such as ``every 6h``."""
     units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
-    unit, length = next(pair for pair in units if spec.every_seconds % pair[1] == 0)
-    return f"every {spec.every_seconds // length}{unit}"
+    unit, length = next(pair for pair in units if every_seconds % pair[1] == 0)
+    return f"every {every_seconds // length}{unit}"
 
 
 def _summarize_states(vms: Sequence[ScheduledVm]) -> str:

@@ -37,12 +37,12 @@ async def prune(session: Session, store: Store = "", node: StoreNode = "") -> No
 
 @command("vm backup stores", watchable=True, polled=True)
 async def stores(session: Session, node: StoreNode = "") -> None:
-    """List a node's backup stores and their state.
+    """List a node's backup stores and buckets, and their state.
 
     Examples:
         blixard vm backup stores --node node2
     """
-    reply = await session.client.vm_backup_stores(node=node)
+    reply = await session.client.vm_backup_stores(node=node, with_buckets=True)
     backup_stores = reply.stores
     rows = [
         (
@@ -50,7 +50,7 @@ async def stores(session: Session, node: StoreNode = "") -> None:
             store.path,
             store.id,
             (store.key_id or "yes") if store.encrypted else "none",
-            store.id and format_bytes(store.free_bytes),
+            format_bytes(store.free_bytes) if store.id and not store.is_bucket else "",
             format_time(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
             reply.node,
             _store_state(store),
@@ -70,12 +70,12 @@ async def init(
         str,
         typer.Argument(
             metavar="[STORE]",
-            help="Name in the setting backup.stores. Optional if there is only one.",
+            help="Name in backup.stores or backup.buckets. Optional if there is only one.",
         ),
     ] = "",
     node: StoreNode = "",
 ) -> None:
-    """Initialize a directory as a backup store.
+    """Initialize a directory or a bucket as a backup store.
 
     Run this once for each store, while its file system is mounted. The store is encrypted if
     the node's setting backup.keys names an encryption key for the store. Encryption cannot be
@@ -92,11 +92,8 @@ async def init(
         )
     done = "is initialized as a backup store" if reply.changed else "is already a backup store"
     key = f"encrypted with key {backup_store.key_id}" if backup_store.encrypted else "not encrypted"
-    session.show_result(
-        reply,
-        f"{backup_store.name} ({backup_store.path}) {done}, with "
-        f"{format_bytes(backup_store.free_bytes)} free ({key})",
-    )
+    free = "" if backup_store.is_bucket else f", with {format_bytes(backup_store.free_bytes)} free"
+    session.show_result(reply, f"{backup_store.name} ({backup_store.path}) {done}{free} ({key})")
 
 
 @command("vm backup keygen")

@@ -249,9 +249,15 @@ class VmBackupCalls(Calls):
         request = r.ListBackupJobsRequest(name=name, node=node)
         return await self._unary(request, r.ListBackupJobsReply)
 
-    async def vm_backup_stores(self, *, node: str = "") -> r.ListVmBackupStoresReply:
-        """List the backup stores that a node is configured with, and their status."""
-        return await self._unary(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)
+    async def vm_backup_stores(
+        self, *, node: str = "", with_buckets: bool = False
+    ) -> r.ListVmBackupStoresReply:
+        """List the backup stores that a node is configured with, and their status.
+
+        :param with_buckets: also list the S3 buckets for off-site copies.
+        """
+        request = r.ListVmBackupStoresRequest(node=node, with_buckets=with_buckets)
+        return await self._unary(request, r.ListVmBackupStoresReply)
 
     async def init_vm_backup_store(
         self, store: str = "", *, node: str = ""

@@ -12,6 +12,8 @@ from blixard.backups.stores import BackupStores
 from blixard.config.settings import Settings
 from blixard.model.volume import MIB
 from blixard.observability.metrics import Metrics
+from blixard.scheduler.backup.offsite import offsite_status
+from blixard.state.cluster import ClusterState
 
 
 def make_backup_stores(
@@ -20,6 +22,7 @@ def make_backup_stores(
     """Build the store objects without any I/O, so that a hung mount cannot block startup."""
     return BackupStores(
         {name: Path(path) for name, path in settings.backup.stores.items()},
+        buckets={name: Path(path) for name, path in settings.backup.buckets.items()},
         indexes=Path(settings.node.data_dir) / "backup-indexes",
         owner=lambda: f"{cluster_id()}.{settings.node.name}",
         on_failure=on_failure,
@@ -65,3 +68,8 @@ def update_backup_store_gauges(metrics: Metrics, stores: BackupStores) -> None:
         gauges.damaged_backups.labels(name).set(len(health.damaged_backups))
         gauges.damaged_packs.labels(name).set(len(health.damaged_packs))
         gauges.scrubbed.labels(name).set(health.scrub.finished_at_ms / 1000)
+
+
+def update_offsite_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
+    """Set the gauges of the off-site copies."""
+    metrics.offsite.set(offsite_status(record, now_ms) for record in state.offsite_copies.values())

@@ -22,6 +22,13 @@ from msgspec.structs import replace
 from blixard.model.base import Value
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
+from blixard.model.offsite import (
+    BeginOffsiteRun,
+    DropOffsiteCopy,
+    EndOffsiteRun,
+    PutOffsiteCopy,
+    RequestOffsiteRun,
+)
 from blixard.model.operation import (
     DataPathChoice,
     OperationRecord,
@@ -836,6 +843,11 @@ Body = (
     | DropSchedule
     | BeginRun
     | EndRun
+    | PutOffsiteCopy
+    | DropOffsiteCopy
+    | RequestOffsiteRun
+    | BeginOffsiteRun
+    | EndOffsiteRun
     | PlaceImage
     | HoldImage
     | DropReplica

@@ -21,6 +21,7 @@ from blixard.model.requests.image import *
 from blixard.model.requests.image_copy import *
 from blixard.model.requests.member import *
 from blixard.model.requests.network import *
+from blixard.model.requests.offsite import *
 from blixard.model.requests.operation import *
 from blixard.model.requests.placement import *
 from blixard.model.requests.platform import *

@@ -251,6 +251,7 @@ class VmBackupFilePart(Value, frozen=True):
 
 class ListVmBackupStoresRequest(Value, frozen=True):
     node: str = ""
+    with_buckets: bool = False
 
 
 class ListVmBackupStoresReply(Value, frozen=True):

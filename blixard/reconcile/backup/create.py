@@ -95,7 +95,7 @@ async def take_backup(
     :param full: read all of the disks, and verify each chunk that is reused from the store.
     :raises BlixardError: if the backup fails; `VmMigratedError` if the VM has left this node.
     """
-    store, vm = ports.stores.resolve_name(store), ports.state().vms.get(uuid)
+    store, vm = ports.stores.resolve_directory(store), ports.state().vms.get(uuid)
     listed = BackupJob(
         name="" if vm is None else vm.name,
         tenant="" if vm is None else vm.owner,

@@ -56,6 +56,7 @@ _SERVICE_RESOURCE_KINDS = {
     "QuotaService": "quota",
     "PoolService": "pool",
     "BackupScheduleService": "schedule",
+    "OffsiteCopyService": "offsite-copy",
     "NetworkService": "network",
     "SecurityGroupService": "security-group",
 }

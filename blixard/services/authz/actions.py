@@ -18,6 +18,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.governing import Amounts
 from blixard.model.image import Placing
+from blixard.model.offsite import PutOffsiteCopy
 from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import PurgeDeletedVm, UndeleteVm
@@ -271,6 +272,18 @@ def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -
         yield from (Action(method, resource_of(vm), implied=True) for method in methods)
 
 
+def _put_offsite_copy_actions(
+    state: ClusterState, body: PutOffsiteCopy, called: str
+) -> Iterator[Action]:
+    """Yield the change of an off-site copy, and what its runs will do on the caller's behalf."""
+    yield Action(called, replace(CLUSTER, name=body.spec.name))
+    if body.spec.cluster_state:
+        yield Action("MemberService/BackupState", CLUSTER, implied=True)
+    if body.spec.keep != Retention():
+        for vm in state.visible_vms():
+            yield Action(DELETE_BACKUPS, resource_of(vm), implied=True)
+
+
 def _put_security_group_actions(
     state: ClusterState, body: PutSecurityGroup, called: str
 ) -> Iterator[Action]:
@@ -450,5 +463,6 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     c.DropImage: _drop_image_actions,
     c.PutQuota: _put_quota_actions,
     PutSchedule: _put_schedule_actions,
+    PutOffsiteCopy: _put_offsite_copy_actions,
     PutSecurityGroup: _put_security_group_actions,
 }

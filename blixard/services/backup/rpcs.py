@@ -1,19 +1,21 @@
-"""Declares the RPCs for backups, restores and backup schedules."""
+"""Declares the RPCs for backups, restores, backup schedules and off-site copies."""
 
 from __future__ import annotations
 
 from blixard.model import requests as r
+from blixard.model.offsite import OFFSITE_LEVEL
 from blixard.model.replicated import commands as c
 from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS, FILE_PATH
-from blixard.services.backup import jobs, schedules, service, single_files
+from blixard.services.backup import jobs, offsite, schedules, service, single_files
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
+from blixard.services.validation import offsite as offsite_checks
 from blixard.services.validation import schedules as schedule_checks
 from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
 
@@ -88,6 +90,15 @@ RPCS = (
         _FILE,
         level=c.ENCRYPTED_BACKUPS_LEVEL,
     ),
+    Rpc(
+        r.SetOffsiteCopyRequest,
+        offsite.set_offsite_copy,
+        {"spec": offsite_checks.OFFSITE_COPY, "update_mask": offsite_checks.MASK},
+        level=OFFSITE_LEVEL,
+    ),
+    Rpc(r.ListOffsiteCopiesRequest, offsite.list_offsite_copies),
+    Rpc(r.StartOffsiteCopyRequest, offsite.start_offsite_copy, NAME, level=OFFSITE_LEVEL),
+    Rpc(r.DeleteOffsiteCopyRequest, offsite.delete_offsite_copy, NAME, level=OFFSITE_LEVEL),
     Rpc(
         r.SetBackupScheduleRequest,
         schedules.set_backup_schedule,

@@ -208,7 +208,8 @@ async def list_vm_backup_stores(
     """List the stores in this node's settings, with their status."""
     check_local_node(ctx)
     stores = ctx.node_ctx.backups
-    statuses = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
+    names = sorted(stores.paths) + (sorted(stores.buckets) if request.with_buckets else [])
+    statuses = await asyncio.gather(*map(stores.describe, names))
     return r.ListVmBackupStoresReply(node=ctx.node_ctx.node, stores=tuple(statuses))
 
 

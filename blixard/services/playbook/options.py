@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 from blixard.model.forward import LOOPBACK, Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.image import ImageFormat, Placing
+from blixard.model.offsite import EVERY_SECONDS_DEFAULT, OffsiteCopySpec
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated.records import ImageRecord, VmRecord
@@ -65,6 +66,7 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (BackupAmounts, "backup_mib"): ("backup_size", size),
     (BackupScheduleSpec, "all_vms"): ("all", _plain),
     (BackupScheduleSpec, "every_seconds"): ("every", duration),
+    (OffsiteCopySpec, "every_seconds"): ("every", duration),
     (DiskSpec, "size_mib"): ("size", size),
     (PlacementRules, "memory_per_mille"): ("memory_overcommit", lambda value: value / 1000),
     (PlacementRules, "cpus_per_mille"): ("cpu_overcommit", lambda value: value / 1000),
@@ -80,6 +82,7 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
 
 _FILLED_IN: Mapping[tuple[type, str], object] = {
     (BackupScheduleSpec, "time_zone"): "UTC",
+    (OffsiteCopySpec, "every_seconds"): EVERY_SECONDS_DEFAULT,
     (Forward, "host_address"): LOOPBACK,
     (Protect, "every_seconds"): EVERY_SECONDS,
 }

@@ -23,6 +23,7 @@ class Section(StrEnum):
     IMAGES = "images"
     VOLUMES = "volumes"
     SCHEDULES = "backup schedules"
+    OFFSITE_COPIES = "off-site copies"
     QUOTAS = "quotas"
     POLICIES = "policies"
 
@@ -63,7 +64,7 @@ def select(
         title = "the selected VMs"
     elif tenants := [request.tenant] if request.tenant else sorted(caller_tenants):
         title = f"tenant {', '.join(tenants)}"
-        for section in owners.keys() - {Section.SETTINGS, Section.POLICIES}:
+        for section in owners.keys() - {Section.SETTINGS, Section.POLICIES, Section.OFFSITE_COPIES}:
             requested[section] = {key for key, owner in owners[section].items() if owner in tenants}
     else:
         title = "the cluster"
@@ -102,6 +103,7 @@ def _owners(state: ClusterState, caller_tenants: Collection[str]) -> dict[Sectio
             name: volume.owner for name, volume in state.volumes.items() if not volume.deleting
         },
         Section.SCHEDULES: {name: schedule.tenant for name, schedule in state.schedules.items()},
+        Section.OFFSITE_COPIES: dict.fromkeys(state.offsite_copies, ""),
         Section.QUOTAS: {tenant: tenant for tenant in state.quotas},
         Section.POLICIES: dict.fromkeys(state.policies, ""),
     }

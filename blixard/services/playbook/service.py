@@ -26,6 +26,7 @@ _READ_METHODS = {
     Section.IMAGES: ("VmImageService/ListVmImages",),
     Section.VOLUMES: ("VolumeService/ListVolumes",),
     Section.SCHEDULES: ("BackupScheduleService/ListBackupSchedules",),
+    Section.OFFSITE_COPIES: ("OffsiteCopyService/ListOffsiteCopies",),
     Section.QUOTAS: ("QuotaService/ListTenantQuotas",),
     Section.POLICIES: ("PolicyService/ListPolicies",),
 }

@@ -49,6 +49,9 @@ class _PlayBuilder:
             tenant = {"tenant": schedule.tenant} if schedule.tenant else {}
             options = {"name": name, **tenant, **spec_options(schedule.spec)}
             self._add(f"Backup schedule {name}", "backup_schedule", options)
+        for name in self._names(Section.OFFSITE_COPIES):
+            options = spec_options(self._state.offsite_copies[name].spec)
+            self._add(f"Off-site copy {name}", "offsite_copy", options)
         self._add_restrictions()
         if self._required_variables:
             self._play.tasks[:0] = _variable_check(self._required_variables)

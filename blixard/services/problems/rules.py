@@ -18,6 +18,7 @@ from blixard.services.problems import (
     certificates,
     networks,
     nodes,
+    offsite,
     operations,
     quorum,
     storage,
@@ -55,6 +56,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
+    offsite.failing_copies,
 )
 _TENANT_RULES = frozenset[_Rule](
     {

@@ -45,6 +45,7 @@ LIST_METHODS = {
     "operation": BY_KEY["OperationService/ListOperations"],
     "schedule": BY_KEY["BackupScheduleService/ListBackupSchedules"],
     "store": BY_KEY["VmService/ListVmBackupStores"],
+    "offsite-copy": BY_KEY["OffsiteCopyService/ListOffsiteCopies"],
 }
 """The method that a caller must be allowed to use in order to see each type of subject."""
 

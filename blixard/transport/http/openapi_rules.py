@@ -16,6 +16,7 @@ from blixard.model.vm_fields import BY_NAME, Field
 from blixard.services.registry import REQUEST_RULES
 from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS
 from blixard.services.validation.networks import SPEC as NETWORK
+from blixard.services.validation.offsite import SPEC as OFFSITE_COPY
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
 from blixard.services.validation.pools import SPEC as POOL
@@ -50,6 +51,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "Amounts": AMOUNTS,
     "BackupAmounts": BACKUP_AMOUNTS,
     "BackupScheduleSpec": SCHEDULE,
+    "OffsiteCopySpec": OFFSITE_COPY,
     "PoolSpec": POOL,
     "NetworkSpec": NETWORK,
     "Retention": RETENTION,

@@ -17,6 +17,7 @@ from blixard.model import standby
 from blixard.model.cluster import MemberClock
 from blixard.model.ha import HaMode
 from blixard.model.network import NetworkSpec
+from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import CordonRecord, RoomRecord
@@ -129,6 +130,7 @@ FAILED = report(state=VmState.FAILED)
 DAMAGED = vm(disk_damage=DAMAGE)
 NO_REPLICA = vm(standbys=())
 DISK_ERROR = put("health", "n1", NodeHealth(disk_errors=("web",)))
+FAR = OffsiteCopySpec(name="far", store="nas", every_seconds=60)
 SCHEDULE = ScheduleRecord(
     spec=BackupScheduleSpec(name="often", vms=("web",), every_seconds=60),
     tenant="default",
@@ -206,6 +208,10 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
     ("backup_failing", "schedule/often", "show often",
      [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
+    ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
+     [put("offsite_copies", "far", OffsiteCopyRecord(FAR, run=OffsiteRun(failures=1)))]),
+    ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
+     [put("offsite_copies", "far", OffsiteCopyRecord(FAR))]),
 ]  # fmt: skip
 
 

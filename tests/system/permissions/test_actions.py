@@ -169,6 +169,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
+    *(f"OffsiteCopyService/{verb}OffsiteCopy" for verb in ("Set", "Start", "Delete")),
     *("NetworkService/SetNetwork", "NetworkService/DeleteNetwork"),
     *(f"SecurityGroupService/{verb}SecurityGroup" for verb in ("Set", "Delete")),
     "ClusterService/JoinCluster",

@@ -1,0 +1,102 @@
+"""Opens an S3 bucket as a store, and writes and locks its objects. Every function blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterable, Sequence
+
+from blixard.backups import directory as files
+from blixard.backups.keys import load_cipher
+from blixard.backups.lease import Lease, LeasePurpose
+from blixard.backups.store_handle import OpenStore
+from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.protocol import BucketError, Operation, Request
+from blixard.model.errors import BlixardError, Code
+
+_LOCKS_BATCH = 1024
+
+
+class OpenBucket(OpenStore):
+    """An open bucket. The store's path is the path of the bucket file."""
+
+    def initialise(self) -> bool:
+        """Make the bucket a store; return False if it already is one."""
+        with self._node_in_errors():
+            if (self.path / files.MARKER).exists():
+                return False
+            marker = files.new_marker(self.path, load_cipher(self.key_path))
+            (self.path / files.MARKER).create([marker])
+            return True
+
+    def take_lease(self, purpose: LeasePurpose) -> Lease:
+        """Refuse the lease, and thereby every job that writes to a directory store."""
+        raise not_a_directory_error(self.name)
+
+    def location(self) -> str:
+        """Return the endpoint, the bucket's name and the prefix as one URL."""
+        reply, _ = self.path.connection.call(Request(Operation.URL, bytes(self.path.location)))
+        return reply.names[0].decode()
+
+
+class BucketWriter:
+    """Adds objects to a bucket. `ChunkStore` uses a writer in place of a lease.
+
+    :param lock_until: the Unix time until which objects are locked; 0 for no object lock.
+    :param bytes_per_second: the rate limit; 0 for none.
+    """
+
+    def __init__(self, root: StorePath, lock_until: int = 0, bytes_per_second: int = 0) -> None:
+        self._root, self.lock_until, self._bytes_per_second = root, lock_until, bytes_per_second
+        self.token = os.urandom(8).hex()
+        self.uploaded_bytes = 0
+
+    def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
+        """Start an upload. The object exists after `wait`."""
+        numbers = (self.lock_until, self._bytes_per_second)
+        request = Request(Operation.UPLOAD, bytes(path.location), numbers=numbers)
+        path.connection.call(request, parts)
+        self.uploaded_bytes += sum(map(len, parts))
+
+    def wait(self) -> None:
+        """Wait until all uploads have succeeded."""
+        self._root.sync()
+
+    def locks(self, paths: Iterable[StorePath]) -> list[int]:
+        """Return the Unix time at which the lock of each object ends; 0 if it has no lock."""
+        return self._call(Operation.LOCKS, paths)
+
+    def extend_locks(self, paths: Iterable[StorePath]) -> None:
+        """Lock the objects until `lock_until`, unless their locks last longer."""
+        if self.lock_until:
+            self._call(Operation.EXTEND_LOCKS, paths)
+
+    def _call(self, operation: Operation, paths: Iterable[StorePath]) -> list[int]:
+        root, numbers = self._root, list[int]()
+        keys = [bytes(path.location.relative_to(root.location)) for path in paths]
+        for start in range(0, len(keys), _LOCKS_BATCH):
+            batch = keys[start : start + _LOCKS_BATCH]
+            request = Request(operation, bytes(root.location), batch, numbers=[self.lock_until])
+            numbers += root.connection.call(request)[0].numbers
+        return numbers
+
+
+def delete_unless_locked(path: StorePath) -> bool:
+    """Delete an object with all its versions; return False if object lock protects it."""
+    try:
+        path.unlink(missing_ok=True)
+    except BucketError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        return False
+    return True
+
+
+def not_a_directory_error(name: str) -> BlixardError:
+    """Return the error for a job that needs a directory store, but was given a bucket."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"{name} is a bucket, which receives only off-site copies: use a store from the setting "
+        f"backup.stores, and copy it with 'blixard vm backup offsite set {name}'",
+        field="store",
+    )

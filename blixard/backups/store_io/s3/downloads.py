@@ -1,0 +1,88 @@
+"""Reads ranges of objects with few requests, because each request costs time and money."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from concurrent.futures import Executor, Future
+
+from blixard.backups.store_io.s3.client import BucketClient, Version
+
+GAP_BYTES_MAX = 256 << 10
+"""Two ranges with at most this gap between them are read with one request."""
+SEGMENT_BYTES = 4 << 20
+_SEQUENTIAL_BYTES = 2 << 20
+"""A read of this length counts as sequential, and starts the read-ahead."""
+_SEGMENTS_AHEAD = 2
+_SEGMENTS_KEPT = 6
+
+
+def merge_ranges(ranges: Sequence[tuple[int, int]], size: int) -> list[tuple[int, int]]:
+    """Return sorted (start, end) spans that cover the (offset, length) ranges within `size`."""
+    spans: list[tuple[int, int]] = []
+    for offset, length in sorted(ranges):
+        end = min(offset + length, size)
+        if offset >= end:
+            continue
+        if spans and offset - spans[-1][1] <= GAP_BYTES_MAX:
+            spans[-1] = (spans[-1][0], max(end, spans[-1][1]))
+        else:
+            spans.append((offset, end))
+    return spans
+
+
+class Downloads:
+    """The reads of one job."""
+
+    def __init__(self, client: BucketClient, executor: Executor) -> None:
+        self._client, self._executor = client, executor
+        self._segments: dict[tuple[str, str, int], Future[bytes]] = {}
+
+    def read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+        """Return the data of each (offset, length) range, shortened if the object ends first."""
+        pieces: dict[int, Future[bytes]] = {}
+        for start, end in merge_ranges(ranges, version.size):
+            first, last = start // SEGMENT_BYTES, (end - 1) // SEGMENT_BYTES
+            is_sequential = end - start >= _SEQUENTIAL_BYTES
+            numbers = range(first, last + 1)
+            if is_sequential or all((key, version.id, n) in self._segments for n in numbers):
+                pieces |= {n * SEGMENT_BYTES: self._segment(key, version, n) for n in numbers}
+            else:
+                pieces[start] = self._executor.submit(self._client.get, key, version.id, start, end)
+            if is_sequential:
+                for number in range(last + 1, last + 1 + _SEGMENTS_AHEAD):
+                    if number * SEGMENT_BYTES < version.size:
+                        self._segment(key, version, number)
+        while len(self._segments) > _SEGMENTS_KEPT:
+            del self._segments[next(iter(self._segments))]
+        try:
+            data = {start: piece.result() for start, piece in sorted(pieces.items())}
+        except OSError:
+            self._segments.clear()  # so that a retry makes new requests
+            raise
+        return _cut(data, ranges, version.size)
+
+    def _segment(self, key: str, version: Version, number: int) -> Future[bytes]:
+        if (key, version.id, number) not in self._segments:
+            start = number * SEGMENT_BYTES
+            end = min(start + SEGMENT_BYTES, version.size)
+            download = self._executor.submit(self._client.get, key, version.id, start, end)
+            self._segments[key, version.id, number] = download
+        return self._segments[key, version.id, number]
+
+
+def _cut(pieces: dict[int, bytes], ranges: Sequence[tuple[int, int]], size: int) -> list[bytes]:
+    """Cut the ranges out of downloaded pieces, which are sorted by their start and may overlap."""
+    starts, results = list(pieces), []
+    for offset, length in ranges:
+        position, end, parts = offset, min(offset + length, size), []
+        while position < end:
+            start = next(
+                start
+                for start in reversed(starts[: bisect_right(starts, position)])
+                if position < start + len(pieces[start])
+            )
+            parts.append(pieces[start][position - start : end - start])
+            position += len(parts[-1])
+        results.append(b"".join(parts))
+    return results

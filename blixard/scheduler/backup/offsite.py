@@ -1,0 +1,102 @@
+"""Decides when an off-site copy runs and on which node, and what its bucket keeps. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from datetime import UTC, datetime
+
+from blixard.model.offsite import OffsiteCopy, OffsiteCopyRecord, OffsiteState
+from blixard.model.schedule import Retention
+from blixard.scheduler.backup.retention import BackupSummary, select_retained
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason
+
+DAY_SECONDS = 86400
+OVERDUE_MS = 6 * 3_600_000
+FIRST_RETRY_MS = 60_000
+RETRY_MS_MAX = 1_800_000
+HEAD_START_MS = 5000
+"""How much longer a node waits if another node is better suited for a run."""
+
+
+def next_run_ms(record: OffsiteCopyRecord) -> int | None:
+    """Return when the run after the last run is due; None while the copy is paused."""
+    run, interval_ms = record.run, record.spec.every_seconds * 1000
+    if record.requested_ms:
+        return record.requested_ms
+    if record.spec.paused:
+        return None
+    if run.failures:
+        backoff_ms = FIRST_RETRY_MS << min(run.failures - 1, 10)
+        return run.ended_ms + min(backoff_ms, RETRY_MS_MAX, interval_ms)
+    return run.succeeded_ms + interval_ms
+
+
+def start_ms_on(state: ClusterState, record: OffsiteCopyRecord, node: str) -> int | None:
+    """Return when a node should ask for the next run; None if it should not ask."""
+    spec, run = record.spec, record.run
+    if spec.node not in {"", node}:
+        return None
+    if run.is_running:
+        is_abandoned = run.node not in state.nodes or unreachable_reason(state, run.node)
+        return run.began_ms if is_abandoned and run.node != node and not spec.paused else None
+    if (due_ms := next_run_ms(record)) is None:
+        return None
+    # The node of a successful run has the bucket's index. After a failure, another node may work.
+    is_preferred = (run.node == node) != bool(run.failures)
+    has_rivals = not spec.node and len(state.nodes) > 1 and bool(run.number)
+    return due_ms + (HEAD_START_MS if has_rivals and not is_preferred else 0)
+
+
+def offsite_status(record: OffsiteCopyRecord, now_ms: int) -> OffsiteCopy:
+    """Return an off-site copy with its status."""
+    spec, run = record.spec, record.run
+    next_ms = None if run.is_running else next_run_ms(record)
+    if run.is_running:
+        state = OffsiteState.RUNNING
+    elif next_ms is None:
+        state = OffsiteState.PAUSED
+    elif run.failures:
+        state = OffsiteState.FAILED
+    else:
+        state = OffsiteState.DUE if next_ms <= now_ms else OffsiteState.WAITING
+    success_due_ms = max(record.since_ms, run.succeeded_ms + spec.every_seconds * 1000)
+    return OffsiteCopy(
+        spec=spec,
+        state=state,
+        overdue=not spec.paused and now_ms >= success_due_ms + OVERDUE_MS,
+        next_at_ms=next_ms or 0,
+        run=run,
+        revision=record.revision,
+    )
+
+
+def lock_until(lock_days: int, now_ms: int) -> int:
+    """Return the Unix time until which a run locks the kept backups; 0 for no lock.
+
+    Extending a lock takes requests for every pack. The time is therefore rounded up to a step of a
+    seventh of the period, but at least a day, so that it stays the same for many runs.
+    """
+    if not lock_days:
+        return 0
+    step = max(1, lock_days // 7) * DAY_SECONDS
+    return -(-(now_ms // 1000 + lock_days * DAY_SECONDS) // step) * step
+
+
+def retained_ids(
+    ids: Iterable[str], keep: Retention, now_ms: int, damaged: Collection[str] = ()
+) -> set[str]:
+    """Return the backups of one VM, or of one cluster's state, that a bucket keeps.
+
+    A backup's time is taken from its ID, which saves a request for each manifest in each run.
+    """
+    summaries = [BackupSummary(id_, _time_of(id_), id_ not in damaged) for id_ in ids]
+    return set(select_retained(summaries, keep, now_ms, UTC))
+
+
+def _time_of(backup_id: str) -> int:
+    try:
+        when = datetime.strptime(backup_id[:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
+    except ValueError:  # Blixard did not write this name.
+        return 0
+    return max(0, int(when.timestamp()) * 1000)

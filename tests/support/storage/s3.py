@@ -1,0 +1,127 @@
+"""Real S3 servers on loopback, started by scripts/s3-server, and buckets on them."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
+
+from blixard.backups.store_io.s3.bucket_file import BucketFile
+from blixard.backups.store_io.s3.client import connect
+from tests.support.programs.daemon import ROOT
+from tests.support.storage.ceph import ceph_cluster
+from tests.support.waiting import wait_until
+
+SERVERS = ("radosgw", "seaweedfs")
+ACCESS_KEY, SECRET_KEY = "blixard-test", "blixard-test-secret"
+PREFIX = "site-a/"
+_START_SECONDS = 1200  # the first start on a machine also installs the server
+_SEAWEEDFS_OFFSETS = (0, 1, 2, 3, 10000, 10001, 10002, 10003)
+
+
+class Bucket:
+    """A new bucket. `s3` is a client with the same credentials as the cluster."""
+
+    def __init__(self, endpoint: str, *, locked: bool = False) -> None:
+        self.endpoint, self.name = endpoint, f"test-{os.urandom(6).hex()}"
+        self.port = urlsplit(endpoint).port or 0
+        self.s3 = connect(BucketFile(endpoint, self.name, ACCESS_KEY, SECRET_KEY))
+        if locked:
+            self.s3.create_bucket(Bucket=self.name, ObjectLockEnabledForBucket=True)
+        else:
+            self.s3.create_bucket(Bucket=self.name)
+
+    def write_file(self, path: Path, **changes: str) -> Path:
+        """Write the bucket file, and return its path."""
+        fields = {"endpoint": self.endpoint, "bucket": self.name, "prefix": PREFIX}
+        fields |= {"access_key_id": ACCESS_KEY, "secret_access_key": SECRET_KEY, **changes}
+        path.touch(mode=0o600)
+        path.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in fields.items()))
+        return path
+
+    def object_keys(self, directory: str = "") -> list[str]:
+        """Return the full keys of the current objects in a directory of the store."""
+        paginator = self.s3.get_paginator("list_objects_v2")
+        pages = paginator.paginate(Bucket=self.name, Prefix=PREFIX + directory)
+        return [entry["Key"] for page in pages for entry in page.get("Contents", ())]
+
+    def read(self, key: str) -> bytes:
+        return self.s3.get_object(Bucket=self.name, Key=key)["Body"].read()
+
+    def write(self, key: str, data: bytes) -> None:
+        self.s3.put_object(Bucket=self.name, Key=key, Body=data)
+
+    def locked_until(self, key: str) -> float:
+        reply = self.s3.get_object_retention(Bucket=self.name, Key=key)
+        return reply["Retention"]["RetainUntilDate"].timestamp()
+
+    def destroy_as_far_as_possible(self) -> int:
+        """Delete every version, then overwrite or delete every object by name.
+
+        Return the number of versions that the server has refused to delete.
+        """
+        keys, refused = self.object_keys(), 0
+        for page in self.s3.get_paginator("list_object_versions").paginate(Bucket=self.name):
+            for entry in page.get("Versions", ()):
+                try:
+                    self.s3.delete_object(
+                        Bucket=self.name, Key=entry["Key"], VersionId=entry["VersionId"]
+                    )
+                except self.s3.exceptions.ClientError:
+                    refused += 1
+        for number, key in enumerate(keys):
+            if number % 3 != 1:
+                self.write(key, b"overwritten")
+            if number % 3 != 0:
+                self.s3.delete_object(Bucket=self.name, Key=key)
+        return refused
+
+
+@contextmanager
+def s3_server(kind: str) -> Iterator[str]:
+    """Run one of `SERVERS`, and yield its endpoint."""
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(TemporaryDirectory()))
+        directory = stack.enter_context(ceph_cluster()).directory if kind == "radosgw" else scratch
+        port, log = _free_ports(), scratch / "server.log"
+        server = subprocess.Popen(
+            [ROOT / "scripts" / "s3-server", kind, directory, str(port)],
+            stdin=subprocess.DEVNULL,
+            stdout=stack.enter_context(log.open("wb")),
+            stderr=subprocess.STDOUT,
+        )
+        stack.callback(_remove_sockets, port)
+        stack.callback(server.wait)
+        stack.callback(server.kill)
+
+        def is_listening() -> bool:
+            assert server.poll() is None, log.read_text()
+            with socket.socket() as probe:
+                return not probe.connect_ex(("127.0.0.1", port))
+
+        wait_until(is_listening, log.read_text, _START_SECONDS)
+        yield f"http://127.0.0.1:{port}"
+
+
+def _free_ports() -> int:
+    """Return a port at which all ports of SeaweedFS are free. All are below the ephemeral ports."""
+    while True:
+        port = random.SystemRandom().randrange(12000, 22000)
+        with suppress(OSError), ExitStack() as stack:
+            for offset in _SEAWEEDFS_OFFSETS:
+                stack.enter_context(socket.create_server(("127.0.0.1", port + offset)))
+            return port
+
+
+def _remove_sockets(port: int) -> None:
+    """Remove the Unix sockets that SeaweedFS creates in /tmp, whatever TMPDIR says."""
+    for offset in _SEAWEEDFS_OFFSETS:
+        for path in Path("/tmp").glob(f"seaweedfs-*-{port + offset}.sock"):
+            path.unlink()
