@@ -14,6 +14,7 @@ import pyrage
 import pytest
 
 from blixard.backups.keys import load_cipher
+from blixard.backups.store_io.s3.bucket_file import read_bucket_file
 from blixard.config.loader import load
 from blixard.security import operator_certificate
 from tests.support.programs.daemon import ROOT
@@ -22,6 +23,12 @@ from tests.support.security.certificates import certificates
 NODE = ROOT / "ansible_collections/blixard/core/roles/node"
 SECRET = "the client secret"
 BACKUP_KEY = str(pyrage.x25519.Identity.generate())
+BUCKET = {
+    "endpoint": "https://s3.example.com",
+    "bucket": "backups",
+    "access_key_id": 1234,
+    "secret_access_key": 'a"b\\c/d+correct-horse',
+}
 HOSTS = {
     "plain": {},
     "configured": {
@@ -32,6 +39,7 @@ HOSTS = {
         "blixard_oidc_client_secret": SECRET,
         "blixard_oidc_groups": ["cn=ops,dc=example=admin"],
         "blixard_backup_keys": {"nas": BACKUP_KEY},
+        "blixard_backup_buckets": {"offsite": BUCKET},
         "blixard_settings": {"oidc": {"label": "Example"}, "backup": {"stores": {"nas": "/mnt/a"}}},
     },
     "witness": {"blixard_witness": True, "blixard_backup_keys": {"nas": BACKUP_KEY}},
@@ -43,7 +51,8 @@ HOSTS = {
 def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     role = tmp_path / "roles" / "settings"
     (role / "tasks").mkdir(parents=True)
-    for part in ("defaults", "vars", "templates", "tasks/web_ui.yml", "tasks/backup_keys.yml"):
+    task_files = (f"tasks/{name}.yml" for name in ("web_ui", "backup_keys", "backup_buckets"))
+    for part in ("defaults", "vars", "templates", *task_files):
         (role / part).symlink_to(NODE / part)
     template = {"src": "blixard.toml.j2", "dest": f"{tmp_path}/{{{{ inventory_hostname }}}}.toml"}
     tasks = [
@@ -55,6 +64,10 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
             "ansible.builtin.include_tasks": "backup_keys.yml",
             "when": "blixard_backup_key_files | length > 0",
         },
+        {
+            "ansible.builtin.include_tasks": "backup_buckets.yml",
+            "when": "blixard_backup_bucket_files | length > 0",
+        },
         {"ansible.builtin.template": template},
     ]
     (role / "tasks/main.yml").write_text(json.dumps(tasks))
@@ -64,6 +77,7 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     variables = {
         "blixard_web_ui_dir": f"{tmp_path}/files",
         "blixard_backup_key_dir": f"{tmp_path}/keys",
+        "blixard_backup_bucket_dir": f"{tmp_path}/buckets",
         "ansible_python_interpreter": sys.executable,
     }
     command = [Path(sys.executable).with_name("ansible-playbook"), "-i", "hosts.json", "play.yml"]
@@ -86,6 +100,9 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     settings = load(tmp_path / "configured.toml", {}, {}).settings
     assert settings.backup.keys == {"nas": f"{tmp_path}/keys/nas.key"}
     assert load_cipher(tmp_path / "keys/nas.key").key_id
+    bucket = read_bucket_file(Path(settings.backup.buckets["offsite"]))
+    assert (bucket.access_key_id, bucket.secret_access_key) == ("1234", BUCKET["secret_access_key"])
+    assert "correct-horse" not in done.stdout
     tls, oidc = settings.tls, settings.oidc
     assert operator_certificate.load(tls.certificate_file, tls.key_file).names == ("localhost",)
     assert (oidc.client_id, oidc.label, oidc.ca_file) == ("1234", "Example", "")

@@ -26,6 +26,7 @@ action_groups:
     - blixard_node
     - blixard_node_info
     - blixard_old_disk
+    - blixard_offsite_copy
     - blixard_operation
     - blixard_operation_info
     - blixard_operation_wait
@@ -104,6 +105,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node_info
     old_disk:
       redirect: blixard.core.blixard_old_disk
+    offsite_copy:
+      redirect: blixard.core.blixard_offsite_copy
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:
@@ -207,6 +210,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node_info
     old_disk:
       redirect: blixard.core.blixard_old_disk
+    offsite_copy:
+      redirect: blixard.core.blixard_offsite_copy
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:

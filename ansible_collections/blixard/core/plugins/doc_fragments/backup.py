@@ -13,7 +13,7 @@ options:
   store:
     description: >-
       Name of a backup store in the nodes' C(backup.stores) setting. Optional if only one store is
-      configured.
+      configured. To initialize or read an off-site copy, give a name from C(backup.buckets).
     type: str
   node:
     description:

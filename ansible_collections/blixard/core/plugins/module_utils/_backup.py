@@ -119,7 +119,19 @@ def info(client: Client, params: dict) -> dict:
             if params["store"] in (None, schedule["spec"]["store"])
             and (not params["name"] or any(vm["name"] == params["name"] for vm in schedule["vms"]))
         ]
+    if "buckets" in params["include"]:
+        result["buckets"] = _list_buckets(client, params)
     return dict(result, msg=", ".join(format_count(len(result[kind]), kind[:-1]) for kind in params["include"]))
+
+
+def _list_buckets(client: Client, params: dict) -> list:
+    stores = client.call("VmService/ListVmBackupStores", {"node": params["node"] or "", "with_buckets": True})["stores"]
+    copies = {copy["spec"]["name"]: copy for copy in client.call("OffsiteCopyService/ListOffsiteCopies", {})["copies"]}
+    return [
+        dict(store, offsite_copy=copies.get(store["name"]))
+        for store in stores
+        if store["is_bucket"] and params["store"] in (None, store["name"])
+    ]
 
 
 def _default_backup(listing: dict) -> str:
@@ -381,7 +393,17 @@ def _init(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _list_stores(client: Client, params: dict) -> list:
-    return client.call("VmService/ListVmBackupStores", {"node": params["node"] or ""})["stores"]
+    """Return the node's directory stores, and its buckets too if `store` names none of those."""
+    request = {"node": params["node"] or ""}
+    stores = client.call("VmService/ListVmBackupStores", request)["stores"]
+    if params["store"] in (None, *(store["name"] for store in stores)):
+        return stores
+    try:
+        return client.call("VmService/ListVmBackupStores", dict(request, with_buckets=True))["stores"]
+    except ApiError as error:
+        if error.code != "invalid_argument":
+            raise
+        return stores  # the node's version has no buckets
 
 
 def _store_fields(params: dict) -> dict:

@@ -16,10 +16,10 @@ description:
   - Also lists the files in a backup of O(name), which requires the role operator.
 options:
   include:
-    description: The kinds of object to list.
+    description: The kinds of object to list. V(buckets) requires Blixard 0.16.0 or later.
     type: list
     elements: str
-    choices: [backups, stores, schedules, files]
+    choices: [backups, stores, schedules, files, buckets]
     default: [backups]
   name:
     description: Only the backups and schedules of this VM. The VM may have been deleted.
@@ -100,6 +100,15 @@ stores:
   elements: dict
   returned: when listed in O(include)
   sample: [{name: nas, path: /mnt/nas/blixard, free_bytes: 4398046511104, problem: "", damaged_backups: 0}]
+buckets:
+  description:
+    - The node's S3 buckets, with the keys of RV(stores). C(path) is the bucket's URL.
+    - C(offsite_copy) has the keys of RV(blixard.core.blixard_offsite_copy#module:offsite_copy), or
+      is null if nothing is copied to the bucket.
+  type: list
+  elements: dict
+  returned: when listed in O(include)
+  version_added: "0.16.0"
 schedules:
   description: The schedules, with the keys of RV(blixard.core.blixard_backup_schedule#module:schedule).
   type: list

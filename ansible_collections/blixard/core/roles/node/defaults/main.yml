@@ -21,6 +21,7 @@ blixard_oidc_client_secret: ""
 blixard_oidc_ca: ""
 blixard_oidc_groups: []
 blixard_backup_keys: {}
+blixard_backup_buckets: {}
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_ports: [7001, 7002, 7003, 7004, 8001]

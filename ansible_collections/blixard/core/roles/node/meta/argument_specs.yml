@@ -181,6 +181,16 @@ argument_specs:
         type: dict
         default: {}
         version_added: 0.13.0
+      blixard_backup_buckets:
+        description:
+          - The S3 buckets for off-site copies, by name. Each has the keys C(endpoint), C(bucket),
+            C(access_key_id) and C(secret_access_key), and optionally C(prefix), C(region) and
+            C(ca_file). Keep the credentials in Ansible Vault.
+          - The role writes the bucket files to C(/etc/blixard/backup-buckets), and sets
+            C(backup.buckets). A witness gets no bucket.
+        type: dict
+        default: {}
+        version_added: 0.16.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.

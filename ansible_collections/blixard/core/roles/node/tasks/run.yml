@@ -11,6 +11,10 @@
   ansible.builtin.include_tasks: backup_keys.yml
   when: blixard_backup_key_files | length > 0
 
+- name: Install the bucket files for off-site copies
+  ansible.builtin.include_tasks: backup_buckets.yml
+  when: blixard_backup_bucket_files | length > 0
+
 - name: Validate and write the settings
   ansible.builtin.template:
     src: blixard.toml.j2

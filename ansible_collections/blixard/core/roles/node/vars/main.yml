@@ -78,6 +78,11 @@ blixard_backup_key_files: >-
   {{ {} if blixard_witness | bool
      else dict(blixard_backup_keys | zip(blixard_backup_keys | map('regex_replace', '^(.+)$',
                                                                    blixard_backup_key_dir ~ '/\1.key'))) }}
+blixard_backup_bucket_dir: /etc/blixard/backup-buckets
+blixard_backup_bucket_files: >-
+  {{ {} if blixard_witness | bool
+     else dict(blixard_backup_buckets | zip(blixard_backup_buckets | map('regex_replace', '^(.+)$',
+                                                                         blixard_backup_bucket_dir ~ '/\1.toml'))) }}
 
 # With blixard_consensus: etcd, the role provides the etcd connection settings. blixard_settings
 # cannot override these, but can override the settings for relays and for the web UI.
@@ -94,6 +99,7 @@ blixard_all_settings: >-
      | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
                blixard_with_oidc if blixard_oidc_issuer else {},
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
+               {'backup': {'buckets': blixard_backup_bucket_files}} if blixard_backup_bucket_files else {},
                blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_uses_native_tls: >-
