@@ -25,6 +25,11 @@ const READERS = {
     const { rules, revision } = await read("ClusterService/GetImageRules", {});
     return { spec: rules, revision };
   },
+  "OffsiteCopyService/SetOffsiteCopy": async ({ spec }, read) => {
+    const { copies } = await read("OffsiteCopyService/ListOffsiteCopies", {});
+    const copy = copies.find((/** @type {Fields} */ other) => other.spec.name === spec.name);
+    return copy ?? { spec: {}, revision: 0 };
+  },
   "PolicyService/SetPolicy": async ({ name }, read) => {
     const { policies } = await read("PolicyService/ListPolicies", {});
     const policy = policies.find((/** @type {Fields} */ other) => other.name === name && !other.built_in);

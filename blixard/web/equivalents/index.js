@@ -6,6 +6,7 @@ import { ACCESS_MAPPINGS } from "./access.js";
 import { BACKUP_MAPPINGS } from "./backups.js";
 import { CLUSTER_MAPPINGS } from "./cluster.js";
 import { NETWORK_MAPPINGS } from "./networks.js";
+import { OFFSITE_MAPPINGS } from "./offsite.js";
 import { toShell } from "./shell.js";
 import { STORAGE_MAPPINGS } from "./storage.js";
 import { isEmpty } from "./values.js";
@@ -19,6 +20,7 @@ import { Expression, toYaml } from "./yaml.js";
 const MAPPINGS = {
   ...VM_MAPPINGS,
   ...BACKUP_MAPPINGS,
+  ...OFFSITE_MAPPINGS,
   ...STORAGE_MAPPINGS,
   ...CLUSTER_MAPPINGS,
   ...ACCESS_MAPPINGS,

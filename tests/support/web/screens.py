@@ -32,6 +32,7 @@ ROUTES = (
     "/volumes",
     "/backups",
     "/backups/schedules",
+    "/backups/offsite",
     "/backups/stores",
     "/operations",
     "/access/tokens",

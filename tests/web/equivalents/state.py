@@ -85,6 +85,7 @@ def read_state(client: Client, calls: Path) -> State:
         state[f"schedule/{schedule.spec.name}"] = _plain(schedule.spec) | {
             "tenant": schedule.tenant
         }
+    state |= {copy.spec.name: _plain(copy.spec) for copy in client.offsite_copies()}
     for token in client.tokens():
         lifetime = token.expires_at_ms and token.expires_at_ms - token.created_at_ms
         state[f"token/{token.name}"] = _plain(token) | {"days": round(lifetime / 86_400_000)}

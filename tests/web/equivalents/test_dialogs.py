@@ -24,7 +24,13 @@ from tests.support.programs.daemon import ROOT
 from tests.support.web.browser import Visit, wait_loaded
 from tests.support.web.cluster import WebCluster, web_cluster
 from tests.web.conftest import Ui
-from tests.web.equivalents import cluster_scenarios, faults, storage_scenarios, vm_scenarios
+from tests.web.equivalents import (
+    cluster_scenarios,
+    faults,
+    offsite_scenarios,
+    storage_scenarios,
+    vm_scenarios,
+)
 from tests.web.equivalents.case import (
     Case,
     Scenario,
@@ -39,7 +45,7 @@ WAYS = ("button", "ansible", "cli")
 SETTLE_SECONDS = 120
 SCENARIOS = {
     name: value
-    for module in (vm_scenarios, storage_scenarios, cluster_scenarios)
+    for module in (vm_scenarios, storage_scenarios, offsite_scenarios, cluster_scenarios)
     for name, value in vars(module).items()
     if isinstance(value, Scenario)
 }
@@ -94,6 +100,7 @@ def start_cluster(stack: ExitStack, directory: Path) -> WebCluster:
     for name in ("calls", "nas", "usb"):
         (directory / name).mkdir()
     stores = {"backup.stores": f"nas={directory}/nas,usb={directory}/usb"}
+    stores["backup.buckets"] = f"offsite={directory}/offsite.toml"
     prelude = f"import {faults.__name__} as faults; faults.install({str(directory / 'calls')!r})"
     cluster = stack.enter_context(web_cluster(filled=False, settings=stores, prelude=prelude))
     cluster.client.set_image_rules(ImageRules(replicas=1, predict=False), ["replicas", "predict"])

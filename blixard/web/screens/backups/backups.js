@@ -7,6 +7,7 @@ import { bytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
 import { Catalog } from "./catalog.js";
+import { OffsiteCopies } from "./offsite.js";
 import { Schedules } from "./schedules.js";
 import { Stores } from "./stores.js";
 
@@ -18,6 +19,7 @@ const TABS = [
   { id: "all", label: "Backups", needs: "VmService/ListVmBackups", view: Catalog },
   { id: "schedules", label: "Schedules", needs: "BackupScheduleService/ListBackupSchedules", view: Schedules },
   { id: "stores", label: "Stores", needs: "VmService/ListVmBackupStores", view: Stores },
+  { id: "offsite", label: "Off-site", needs: "OffsiteCopyService/ListOffsiteCopies", view: OffsiteCopies },
 ];
 
 /** @param {{params: {tab?: string}, query: Record<string, string>}} props */

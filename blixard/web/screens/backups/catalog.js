@@ -22,7 +22,7 @@ import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
 import { DeleteBackupDialog, RestoreDialog, RestoreDiskDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
 import { BackupFilesDialog } from "../vm/backup-files.js";
-import { NoStore, useStores } from "./stores.js";
+import { NoStore, useStoresAndBuckets } from "./stores.js";
 
 const ROWS_PER_PAGE = 100;
 
@@ -101,7 +101,7 @@ const COLUMNS = [
 
 /** @param {{query: Record<string, string>, refresh: unknown}} props */
 export function Catalog({ query, refresh }) {
-  const stores = useStores();
+  const stores = useStoresAndBuckets();
   const names = stores.data?.stores.map((store) => store.name);
   const store = query.store ?? names?.[0] ?? "";
   const result = useCall("VmService/ListVmBackups", store || stores.error ? { store } : null, { refresh });

@@ -26,7 +26,7 @@ export function describeTimes(spec) {
   return `${days} at ${spec.at.join(", ")} (${spec.time_zone || "UTC"})`;
 }
 
-/** @param {Spec} spec */
+/** @param {Pick<Spec, "keep">} spec */
 export function describeRetention({ keep }) {
   const rules = RETENTION_RULES.filter((rule) => keep[rule]);
   return (

@@ -1,4 +1,4 @@
-// The backup stores, as the serving host sees them.
+// The backup stores and buckets, as the serving host sees them.
 import { useCall } from "../../api/hooks.js";
 import { Button, Card, ChangeDialog, Empty, Loaded, openDialog, State, Table, Time } from "../../components/index.js";
 import { bytes, count } from "../../lib/format.js";
@@ -6,6 +6,13 @@ import { html } from "../../lib/html.js";
 
 export function useStores() {
   return useCall("VmService/ListVmBackupStores", {});
+}
+
+/** Has only the directories until the buckets have answered, so that a bucket that hangs delays nothing else. */
+export function useStoresAndBuckets() {
+  const directories = useStores();
+  const all = useCall("VmService/ListVmBackupStores", { with_buckets: true });
+  return !all.data && directories.data?.stores.length ? directories : all;
 }
 
 export function NoStore() {
@@ -17,7 +24,7 @@ export function NoStore() {
 /** @param {Schema<"VmBackupStore">} store */
 function health(store) {
   if (store.problem)
-    return html`<${State} value="failed" label="Not writable" /><div class="small muted">${store.problem}</div>`;
+    return html`<${State} value="failed" label=${store.is_bucket ? "Not readable" : "Not writable"} /><div class="small muted">${store.problem}</div>`;
   if (store.damaged_backups)
     return html`<${State} value="damaged" label=${count(store.damaged_backups, "damaged backup")} />`;
   return html`<${State} value="ready" />`;
@@ -33,10 +40,10 @@ function encryption({ encrypted, key_id }) {
 const COLUMNS = [
   { id: "name", label: "Store", cell: (store) => html`<strong>${store.name}</strong>` },
   { id: "state", label: "State", cell: health },
-  { id: "path", label: "Directory", wide: true, cell: (store) => html`<span class="mono">${store.path}</span>` },
+  { id: "path", label: "Location", wide: true, cell: (store) => html`<span class="mono">${store.path}</span>` },
   { id: "encryption", label: "Encryption", wide: true, cell: encryption },
   { id: "scrubbed", label: "Last scrub", wide: true, cell: (store) => html`<${Time} ms=${store.scrubbed_at_ms} />` },
-  { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem ? "–" : bytes(store.free_bytes)) },
+  { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem || store.is_bucket ? "–" : bytes(store.free_bytes)) },
   {
     id: "actions",
     label: "Actions",
@@ -55,7 +62,7 @@ export function Stores() {
   const card = (reply) => html`<${Card} flush title="Backup stores" subtitle=${`As the host ${reply.node} sees them.`}>
     <${Table} label="Backup stores" columns=${COLUMNS} rows=${reply.stores} empty=${html`<${NoStore} />`} />
   <//>`;
-  return html`<${Loaded} result=${useStores()}>${card}<//>`;
+  return html`<${Loaded} result=${useStoresAndBuckets()}>${card}<//>`;
 }
 
 /** @param {{store: Schema<"VmBackupStore">, onClose: () => void}} props */
@@ -63,8 +70,11 @@ function InitDialog({ store, onClose }) {
   const protection = store.encrypted
     ? "The store will be encrypted with this host's key. Keep a copy of the key: without it, no backup can be restored."
     : "The store will not be encrypted, and cannot be encrypted later. To encrypt it, first set backup.keys on each host.";
+  const advice = store.is_bucket
+    ? "The bucket needs the same key as the store that you will copy to it."
+    : "If the directory is on a network share, make sure that the share is mounted.";
   return html`<${ChangeDialog} kind="backup-store.init" title=${`Initialize the store ${store.name}`} confirm="Initialize"
     method="VmService/InitVmBackupStore" request=${{ store: store.name }}
-    summary=${`${store.path} will become a backup store. If the directory is on a network share, make sure that the share is mounted. ${protection}`}
+    summary=${`${store.path} will become a backup store. ${advice} ${protection}`}
     success=${`Initialized the store ${store.name}`} onClose=${onClose} />`;
 }

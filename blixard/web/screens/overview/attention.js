@@ -34,6 +34,8 @@ function linkOf({ kind, subject, node }, hasHostPage) {
     case "schedule":
     case "store":
       return href("backups");
+    case "offsite-copy":
+      return href("backups", "offsite");
     default:
       if (kind === "ha_disarmed") return href("ha");
       return hasHostPage ? href("hosts", node) : href("hosts");
