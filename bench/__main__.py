@@ -41,6 +41,7 @@ BENCHMARKS: Mapping[str, str] = {
     "inventory": "bench.ansible.inventory",
     "lane": "bench.images.transfer",
     "loss": "bench.transport.packet_loss",
+    "offsite": "bench.data_protection.offsite",
     "overlay": "bench.vm.overlay",
     "protect": "bench.data_protection.replication",
     "memory": "bench.images.transfer_memory",
