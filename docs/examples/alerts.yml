@@ -129,6 +129,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Backups in store {{ $labels.store }} that cannot be restored: {{ $value }}"
+      - alert: BlixardOffsiteCopyOverdue
+        expr: max by (job, bucket) (blixard_cluster_offsite_overdue) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The off-site copy in bucket {{ $labels.bucket }} is overdue"
       - alert: BlixardScheduledVmMissing
         expr: max by (job, schedule) (blixard_cluster_scheduled_vms{state="missing"}) > 0
         for: 1h

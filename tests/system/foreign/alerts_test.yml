@@ -23,6 +23,7 @@ tests:
       - {series: 'blixard_cluster_scheduled_vms{job="blixard", schedule="nightly", state="waiting"}', values: 9x90}
       - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="nas"}', values: 3x60}
       - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="local"}', values: 0x60}
+      - {series: 'blixard_cluster_offsite_overdue{job="blixard", instance="n1", bucket="far"}', values: 1x60}
     alert_rule_test:
       - alertname: BlixardBackupDamaged
         eval_time: 20m
@@ -30,6 +31,12 @@ tests:
           - exp_labels: {severity: critical, job: blixard, store: nas}
             exp_annotations: {summary: "Backups in store nas that cannot be restored: 3"}
       - {alertname: BlixardBackupDamaged, eval_time: 8m}
+      - alertname: BlixardOffsiteCopyOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, bucket: far}
+            exp_annotations: {summary: "The off-site copy in bucket far is overdue"}
+      - {alertname: BlixardOffsiteCopyOverdue, eval_time: 8m}
       - alertname: BlixardBackupOverdue
         eval_time: 20m
         exp_alerts:
