@@ -56,6 +56,7 @@ class ProblemKind(StrEnum):
     BACKUP_DAMAGED = "backup_damaged"
     BACKUP_FAILING = "backup_failing"
     OFFSITE_COPY_FAILING = "offsite_copy_failing"
+    DRILL_FAILED = "drill_failed"
     OPERATION_FAILED = "operation_failed"
     OLD_DISK = "old_disk"
 

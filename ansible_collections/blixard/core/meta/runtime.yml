@@ -5,6 +5,7 @@ action_groups:
   all:
     - blixard_audit_info
     - blixard_backup
+    - blixard_backup_drill
     - blixard_backup_info
     - blixard_backup_schedule
     - blixard_bmc
@@ -63,6 +64,8 @@ plugin_routing:
       redirect: blixard.core.blixard_audit_info
     backup:
       redirect: blixard.core.blixard_backup
+    backup_drill:
+      redirect: blixard.core.blixard_backup_drill
     backup_info:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:
@@ -168,6 +171,8 @@ plugin_routing:
       redirect: blixard.core.blixard_audit_info
     backup:
       redirect: blixard.core.blixard_backup
+    backup_drill:
+      redirect: blixard.core.blixard_backup_drill
     backup_info:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:
