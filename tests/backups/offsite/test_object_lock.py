@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from blixard.model.errors import BlixardError
+from blixard.model.operation import OperationState
+from blixard.model.requests import RestoreVmRequest
 from blixard.model.schedule import Retention
 from blixard.state.nodes.state_backup import unpack
 from tests.backups.offsite.conftest import PRUNE_IN_EACH_RUN, Sites
@@ -50,7 +52,9 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
     new = sites(bucket, name="other")
     assert new.verify() == {first.id: "", second.id: ""}
     new.client.restore_vm("web1", store="offsite", keep_identity=True)
-    new.client.restore_vm("web1", backup=first.id, store="offsite", new_name="earlier")
+    request = RestoreVmRequest(name="web1", backup=first.id, store="offsite", new_name="earlier")
+    operation = new.client.wait_operation(new.client.start_backup_operation(request).id)
+    assert operation.state is OperationState.COMPLETED
     assert (new.disks(), new.disks("earlier")) == (second_disks, first_disks)
     command = f"vm backup offsite fetch-state {tmp_path}/offsite.toml --key {tmp_path}/key --to"
     fetched = run_command(*command.split(), str(tmp_path / "state"))
