@@ -1,6 +1,14 @@
 // The dialogs that create, change, run and delete off-site copies.
 import { useState } from "preact/hooks";
-import { ChangeDialog, Checkbox, Facts, NumberField, PlanList, SelectField, TextField } from "../../components/index.js";
+import {
+  ChangeDialog,
+  Checkbox,
+  Facts,
+  NumberField,
+  PlanList,
+  SelectField,
+  TextField,
+} from "../../components/index.js";
 import { capitalize, count, duration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { describeRetention, RETENTION_RULES } from "./schedule-text.js";

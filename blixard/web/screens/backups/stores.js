@@ -43,7 +43,12 @@ const COLUMNS = [
   { id: "path", label: "Location", wide: true, cell: (store) => html`<span class="mono">${store.path}</span>` },
   { id: "encryption", label: "Encryption", wide: true, cell: encryption },
   { id: "scrubbed", label: "Last scrub", wide: true, cell: (store) => html`<${Time} ms=${store.scrubbed_at_ms} />` },
-  { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem || store.is_bucket ? "–" : bytes(store.free_bytes)) },
+  {
+    id: "free",
+    label: "Free space",
+    align: "end",
+    cell: (store) => (store.problem || store.is_bucket ? "–" : bytes(store.free_bytes)),
+  },
   {
     id: "actions",
     label: "Actions",
