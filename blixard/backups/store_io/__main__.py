@@ -60,7 +60,7 @@ def _serve(connection: socket.socket, bucket_file: bytes) -> None:
     if not bucket_file:
         serve(connection)
         return
-    # Importing boto3 takes time and memory, which the process of a directory does not need.
+    # The process of a directory should not spend time and memory on these modules.
     from blixard.backups.store_io.s3 import server as s3_server  # noqa: PLC0415
 
     s3_server.serve(connection, Path(os.fsdecode(bucket_file)))

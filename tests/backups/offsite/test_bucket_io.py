@@ -79,13 +79,16 @@ class _OneObject:
 def test_any_ranges_are_read_correctly(requests: list[list[tuple[int, int]]]) -> None:
     client: Any = _OneObject()
     with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as executor:
-        for name, value in {"GAP_BYTES_MAX": 8, "SEGMENT_BYTES": 100}.items():
+        for name, value in {"GAP_BYTES_MAX": 8, "SEGMENT_BYTES": 100, "TAIL_BYTES": 70}.items():
             patch.setattr(downloads, name, value)
         patch.setattr(downloads, "_SEQUENTIAL_BYTES", 50)
         reader = downloads.Downloads(client, executor)
-        for ranges in requests:
+        version = Version("1", len(OBJECT), 0)
+        for number, ranges in enumerate(requests):
+            if number == 1:
+                reader.prefetch_tails([("pack", version)])
             expected = [OBJECT[offset : offset + length] for offset, length in ranges]
-            assert reader.read("pack", Version("1", len(OBJECT), 0), ranges) == expected
+            assert reader.read("pack", version, ranges) == expected
 
 
 def test_neighbouring_ranges_share_a_request() -> None:

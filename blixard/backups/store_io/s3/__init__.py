@@ -1,5 +1,6 @@
 """Serves an S3 bucket with the operations of a store's directory. Runs only in the IO process.
 
 `bucket_file` reads the endpoint and the credentials, and `client` makes the S3 requests with boto3.
-`server` answers the daemon's requests, with `downloads` and `uploads` for the data.
+`server` receives the daemon's requests, and `operations` performs them, with `downloads` and
+`uploads` for the data.
 """

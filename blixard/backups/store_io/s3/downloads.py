@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import Executor, Future
 
 from blixard.backups.store_io.s3.client import BucketClient, Version
@@ -15,6 +15,9 @@ _SEQUENTIAL_BYTES = 2 << 20
 """A read of this length counts as sequential, and starts the read-ahead."""
 _SEGMENTS_AHEAD = 2
 _SEGMENTS_KEPT = 6
+TAIL_BYTES = 64 << 10
+"""The end of a pack that usually contains its whole table."""
+_TAILS_KEPT = 32
 
 
 def merge_ranges(ranges: Sequence[tuple[int, int]], size: int) -> list[tuple[int, int]]:
@@ -37,15 +40,29 @@ class Downloads:
     def __init__(self, client: BucketClient, executor: Executor) -> None:
         self._client, self._executor = client, executor
         self._segments: dict[tuple[str, str, int], Future[bytes]] = {}
+        self._tails: dict[tuple[str, str], Future[bytes]] = {}
+
+    def prefetch_tails(self, objects: Iterable[tuple[str, Version]]) -> None:
+        """Start to download the end of each object, for later reads."""
+        for key, version in objects:
+            if version.size and (key, version.id) not in self._tails:
+                start = max(0, version.size - TAIL_BYTES)
+                tail = self._executor.submit(self._client.get, key, version.id, start, version.size)
+                self._tails[key, version.id] = tail
+        while len(self._tails) > _TAILS_KEPT:
+            del self._tails[next(iter(self._tails))]
 
     def read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
         """Return the data of each (offset, length) range, shortened if the object ends first."""
         pieces: dict[int, Future[bytes]] = {}
+        tail, tail_start = self._tails.get((key, version.id)), max(0, version.size - TAIL_BYTES)
         for start, end in merge_ranges(ranges, version.size):
             first, last = start // SEGMENT_BYTES, (end - 1) // SEGMENT_BYTES
             is_sequential = end - start >= _SEQUENTIAL_BYTES
             numbers = range(first, last + 1)
-            if is_sequential or all((key, version.id, n) in self._segments for n in numbers):
+            if tail is not None and start >= tail_start:
+                pieces[tail_start] = tail
+            elif is_sequential or all((key, version.id, n) in self._segments for n in numbers):
                 pieces |= {n * SEGMENT_BYTES: self._segment(key, version, n) for n in numbers}
             else:
                 pieces[start] = self._executor.submit(self._client.get, key, version.id, start, end)
@@ -58,7 +75,9 @@ class Downloads:
         try:
             data = {start: piece.result() for start, piece in sorted(pieces.items())}
         except OSError:
-            self._segments.clear()  # so that a retry makes new requests
+            # Forget the failed downloads, so that a retry makes new requests.
+            self._segments.clear()
+            self._tails.clear()
             raise
         return _cut(data, ranges, version.size)
 
