@@ -82,7 +82,14 @@ def _zone_names() -> dict[str, str]:
     may lack that package. An old name is therefore mapped to the zone's current name, which every
     node can load.
     """
-    links, installed = _zone_aliases(), available_timezones() - {"localtime"}
+    # Count only the host's own files. The Python package tzdata, which boto3 brings along, has all
+    # old names, but a node with an earlier version of Blixard lacks that package.
+    links = _zone_aliases()
+    installed = {
+        name
+        for name in available_timezones() - {"localtime"}
+        if any(Path(directory, name).is_file() for directory in TZPATH)
+    }
     known = {name.lower(): name for name in installed}
     for name, target in links.items():
         current = name in installed and name.partition("/")[0] in _REGIONS
