@@ -99,7 +99,7 @@ def test_a_server_that_fails_during_a_copy(
         proxy.choose_fault = lambda line: fault if "PUT" in line and "-000002" in line else None
         with pytest.raises(BlixardError, match=r"not responding|503"):
             site.copy()
-        assert site.client.vm("web1").name == "web1"
+        assert site.client.vm("web1").spec.name == "web1"
         proxy.choose_fault = lambda line: None
 
         def is_refused(error: Exception) -> bool:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun, OffsiteState
 from blixard.model.schedule import Retention
 from blixard.scheduler.backup import offsite
-from tests.support.clusters.ha_model import World
+from tests.services.problems.world import World
 
 HOUR_MS = 3_600_000
 NOW_MS = 1_800_000_000_000

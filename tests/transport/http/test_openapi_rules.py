@@ -14,6 +14,7 @@ from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
+from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
@@ -61,6 +62,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
     "SetPoolRequest": {"spec": {"name": "a"}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
+    "SetOffsiteCopyRequest": {"spec": {"name": "a"}},
     "SetNetworkRequest": {"spec": {"name": "a"}},
     "SetSecurityGroupRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
@@ -89,6 +91,7 @@ PARENT_FIELDS = {
     "PlacementRules": ("SetPlacementRulesRequest", "rules"),
     "PoolSpec": ("SetPoolRequest", "spec"),
     "BackupScheduleSpec": ("SetBackupScheduleRequest", "spec"),
+    "OffsiteCopySpec": ("SetOffsiteCopyRequest", "spec"),
     "NetworkSpec": ("SetNetworkRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
     "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
@@ -216,6 +219,7 @@ def string_fields() -> list[tuple[str, str, bool]]:
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, PoolSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
+        OffsiteCopySpec,
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUEST_RULES, *values)}
     found = [(name, field, hints[name][field]) for name, field in RULES]
