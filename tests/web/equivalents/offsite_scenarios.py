@@ -26,5 +26,7 @@ def offsite_copies(cluster: WebCluster, directory: Path) -> Rounds:
         edit = {"spec.rate_mib": "0", "spec.node": "n2", "spec.keep.daily": "0"}
         yield [case("edit", "Edit", edit, {"rate_mib": 0, "node": "n2", "keep": {"daily": 0}})]
         yield [case("pause", "Pause", {}, {"paused": True})]
-        yield [case("run", "Run now", {}, {"paused": True})]
+        yield [
+            Case("offsite.run", "/backups/offsite", [("Actions for offsite", "Run now")], {}, {})
+        ]
         yield [case("delete", "Delete", {}, None)]
