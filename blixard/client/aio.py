@@ -27,6 +27,7 @@ from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.notifications import NotificationCalls
+from blixard.client.calls.offsite import OffsiteCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.pools import PoolCalls
 from blixard.client.calls.schedules import ScheduleCalls
@@ -69,6 +70,7 @@ class AsyncClient(
     AccessCalls,
     SessionCalls,
     ScheduleCalls,
+    OffsiteCalls,
     MemberCalls,
     ClusterCalls,
     WatchCalls,

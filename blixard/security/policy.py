@@ -43,6 +43,7 @@ class Permission(StrEnum):
     NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
     RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
     NOTIFICATION_WRITE = "notification.write"  # list, set, test and delete notification targets
+    OFFSITE_WRITE = "offsite.write"  # set, start and delete the off-site copies of backup stores
     POOL_WRITE = "pool.write"  # create, change and delete storage pools
 
 

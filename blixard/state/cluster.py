@@ -21,6 +21,7 @@ from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -98,7 +99,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
     `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256;
-    storage `pools` by name.
+    storage `pools` by name; `offsite_copies` by the name of their bucket.
     `backup_operations` holds the backups, restores and restore drills by ID, and `drills` holds the
     results of drills by VM UUID.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
@@ -150,6 +151,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
+    offsite_copies: HashTrieMap[str, OffsiteCopyRecord] = HashTrieMap()
     backup_operations: HashTrieMap[str, BackupOperationRecord] = HashTrieMap()
     drills: HashTrieMap[str, DrillHistory] = HashTrieMap()
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()

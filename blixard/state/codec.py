@@ -20,6 +20,7 @@ from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -107,6 +108,7 @@ class Snapshot(Value, frozen=True):
     deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
     vm_retention_seconds: int | UnsetType = UNSET
     notifications: Notifications | UnsetType = UNSET
+    offsite_copies: list[OffsiteCopyRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -172,6 +174,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
+            offsite_copies=[record for _, record in sorted(state.offsite_copies.items())] or UNSET,
             backup_operations=sorted(state.backup_operations.values(), key=lambda record: record.id)
             or UNSET,
             drills=[state.drills[uuid] for uuid in sorted(state.drills)] or UNSET,
@@ -277,6 +280,9 @@ def decode(data: bytes) -> ClusterState:
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.index_runs(snapshot.runs or ()),
+        offsite_copies=HashTrieMap(
+            {record.spec.name: record for record in snapshot.offsite_copies or ()}
+        ),
         backup_operations=HashTrieMap(
             {record.id: record for record in snapshot.backup_operations or ()}
         ),

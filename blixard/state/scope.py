@@ -102,6 +102,7 @@ class Scope:
         fields["deleted_vms"] = self._visible_deleted_vms(state.deleted_vms)
         fields["backup_operations"] = self._visible_backup_operations(state.backup_operations)
         fields["schedules"] = self._visible_schedules(state.schedules)
+        fields["offsite_copies"] = HashTrieMap()  # their errors can name the VMs of any tenant
         fields["networks"] = self._visible_networks(state.networks)
         fields["security_groups"] = self._visible_groups(state.security_groups)
         return ScopedState(**fields, tenants=self._tenants)

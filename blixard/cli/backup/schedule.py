@@ -334,7 +334,7 @@ def _format_selection(spec: BackupScheduleSpec) -> str:
 def _format_timing(spec: BackupScheduleSpec) -> str:
     if spec.at:
         return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
-    return _format_interval(spec.every_seconds)
+    return format_interval(spec.every_seconds)
 
 
 def _format_drills(drill: DrillSchedule) -> str:
@@ -344,11 +344,12 @@ def _format_drills(drill: DrillSchedule) -> str:
         drill.timeout_seconds and f"timeout {drill.timeout_seconds} s",
     )
     return ", ".join(
-        (_format_interval(drill.every_seconds), *(str(check) for check in checks if check))
+        (format_interval(drill.every_seconds), *(str(check) for check in checks if check))
     )
 
 
-def _format_interval(every_seconds: int) -> str:
+def format_interval(every_seconds: int) -> str:
+    """Format an interval in the largest unit that divides it, such as ``every 6h``."""
     units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
     unit, length = next(pair for pair in units if every_seconds % pair[1] == 0)
     return f"every {every_seconds // length}{unit}"

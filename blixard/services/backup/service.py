@@ -70,7 +70,7 @@ async def backup_vm(
         yield r.BackupVmProgress(warnings=(reason,))
 
     ports = node_ctx.backup_ports
-    store = ports.stores.resolve_name(request.store)
+    store = ports.stores.resolve_directory(request.store)
     record = replace(backup_record(vm, store, id_), full=request.full, detached=request.detach)
 
     async def take(run: OperationRun[BackupResult]) -> BackupResult:
@@ -220,7 +220,8 @@ async def list_vm_backup_stores(
     """List the stores in this node's settings, with their status."""
     check_local_node(ctx)
     stores = ctx.node_ctx.backups
-    statuses = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
+    names = sorted(stores.paths) + (sorted(stores.buckets) if request.with_buckets else [])
+    statuses = await asyncio.gather(*map(stores.describe, names))
     return r.ListVmBackupStoresReply(node=ctx.node_ctx.node, stores=tuple(statuses))
 
 

@@ -24,6 +24,7 @@ class Section(StrEnum):
     VOLUMES = "volumes"
     SCHEDULES = "backup schedules"
     NOTIFICATION_TARGETS = "notification targets"
+    OFFSITE_COPIES = "off-site copies"
     QUOTAS = "quotas"
     POLICIES = "policies"
 
@@ -42,7 +43,12 @@ class Selection(NamedTuple):
 
 _Names = dict[Section, set[str]]
 _IMAGE_FIELDS = [field.name for field in SETTINGS if field.kind is Kind.IMAGE]
-_CLUSTER_SECTIONS = {Section.SETTINGS, Section.NOTIFICATION_TARGETS, Section.POLICIES}
+_CLUSTER_SECTIONS = {
+    Section.SETTINGS,
+    Section.OFFSITE_COPIES,
+    Section.NOTIFICATION_TARGETS,
+    Section.POLICIES,
+}
 _TENANT_SECTIONS = {Section.SECURITY_GROUPS, Section.IMAGES, Section.VOLUMES, Section.SCHEDULES}
 """What a caller who is limited to tenants can manage. Other tasks would fail for that caller."""
 
@@ -106,6 +112,7 @@ def _owners(state: ClusterState, caller_tenants: Collection[str]) -> dict[Sectio
             if not (volume.deleting or _is_temporary(state, name))
         },
         Section.SCHEDULES: {name: schedule.tenant for name, schedule in state.schedules.items()},
+        Section.OFFSITE_COPIES: dict.fromkeys(state.offsite_copies, ""),
         Section.QUOTAS: {tenant: tenant for tenant in state.quotas},
         Section.POLICIES: dict.fromkeys(state.policies, ""),
     }

@@ -27,6 +27,7 @@ _READ_METHODS = {
     Section.VOLUMES: ("VolumeService/ListVolumes",),
     Section.SCHEDULES: ("BackupScheduleService/ListBackupSchedules",),
     Section.NOTIFICATION_TARGETS: ("NotificationService/ListNotificationTargets",),
+    Section.OFFSITE_COPIES: ("OffsiteCopyService/ListOffsiteCopies",),
     Section.QUOTAS: ("QuotaService/ListTenantQuotas",),
     Section.POLICIES: ("PolicyService/ListPolicies",),
 }

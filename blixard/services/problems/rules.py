@@ -20,6 +20,7 @@ from blixard.services.problems import (
     networks,
     nodes,
     notifications,
+    offsite,
     operations,
     quorum,
     storage,
@@ -58,6 +59,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
+    offsite.failing_copies,
     backup_operations.failed_drills,
     backup_operations.recent_failures,
 )

@@ -25,6 +25,7 @@ tests:
       - {series: 'blixard_backup_store_damaged_backups{job="blixard", instance="n1", store="local"}', values: 0x60}
       - {series: 'blixard_backup_drill_passed{job="blixard", instance="n1", vm="web1"}', values: 0x60}
       - {series: 'blixard_backup_drill_passed{job="blixard", instance="n1", vm="web2"}', values: 1x60}
+      - {series: 'blixard_cluster_offsite_overdue{job="blixard", instance="n1", bucket="far"}', values: 1x60}
     alert_rule_test:
       - alertname: BlixardBackupDamaged
         eval_time: 20m
@@ -37,6 +38,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: blixard, vm: web1}
             exp_annotations: {summary: "A backup of VM web1 has failed its restore drill"}
+      - alertname: BlixardOffsiteCopyOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, bucket: far}
+            exp_annotations: {summary: "The off-site copy in bucket far is overdue"}
+      - {alertname: BlixardOffsiteCopyOverdue, eval_time: 8m}
       - alertname: BlixardBackupOverdue
         eval_time: 20m
         exp_alerts:

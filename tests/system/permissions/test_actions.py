@@ -171,6 +171,7 @@ WITHOUT_ALTERNATIVE = {
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),
     "NotificationService/SendTestNotification",
+    *(f"OffsiteCopyService/{verb}OffsiteCopy" for verb in ("Set", "Start", "Delete")),
     *("NetworkService/SetNetwork", "NetworkService/DeleteNetwork"),
     *(f"SecurityGroupService/{verb}SecurityGroup" for verb in ("Set", "Delete")),
     "ClusterService/JoinCluster",

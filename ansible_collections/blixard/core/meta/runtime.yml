@@ -28,6 +28,7 @@ action_groups:
     - blixard_node_info
     - blixard_notification_target
     - blixard_old_disk
+    - blixard_offsite_copy
     - blixard_operation
     - blixard_operation_info
     - blixard_operation_wait
@@ -110,6 +111,8 @@ plugin_routing:
       redirect: blixard.core.blixard_notification_target
     old_disk:
       redirect: blixard.core.blixard_old_disk
+    offsite_copy:
+      redirect: blixard.core.blixard_offsite_copy
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:
@@ -217,6 +220,8 @@ plugin_routing:
       redirect: blixard.core.blixard_notification_target
     old_disk:
       redirect: blixard.core.blixard_old_disk
+    offsite_copy:
+      redirect: blixard.core.blixard_offsite_copy
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:

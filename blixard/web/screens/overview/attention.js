@@ -36,6 +36,8 @@ function linkOf({ kind, subject, node }, hasHostPage) {
       return href("backups");
     case "notification-target":
       return href("notifications");
+    case "offsite-copy":
+      return href("backups", "offsite");
     default:
       if (kind === "ha_disarmed") return href("ha");
       return hasHostPage ? href("hosts", node) : href("hosts");
