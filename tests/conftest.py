@@ -17,8 +17,10 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from blixard.fileio import strict_paths
+from blixard.hypervisor.ceph.connection import CephConnection
 from tests.support.programs import command
 from tests.support.programs.daemon import DaemonProcess, scratch_directory, use_fork_servers
+from tests.support.storage.ceph import Ceph, ceph_cluster
 
 # Hundreds of processes, including every daemon, import the same code. Always cache bytecode for
 # them, even if the environment disables the cache.
@@ -199,3 +201,16 @@ def daemon(daemons: Daemons) -> DaemonProcess:
     made = daemons()
     made.start()
     return made
+
+
+@pytest.fixture(scope="session")
+def ceph() -> Iterator[Ceph]:
+    """A Ceph cluster that the tests of one process share."""
+    with ceph_cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def rbd_pool(ceph: Ceph) -> CephConnection:
+    """An RBD pool that the tests of one process share. A test removes its own images."""
+    return ceph.add_rbd_pool()

@@ -1,4 +1,4 @@
-"""Types for storage pools: directories, on a second disk or a shared mount, that hold disks.
+"""Types for storage pools: directories, or pools of a Ceph cluster, that hold disks.
 
 The empty pool name means the node's data directory. Callers may also write it as ``default``.
 """
@@ -11,6 +11,8 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.pool_drivers import CAPABILITIES, DriverCapabilities, PoolDriver
+from blixard.model.replicated.secret import Sealed
 
 DEFAULT_POOL = "default"
 ANY_TENANT = "*"
@@ -29,13 +31,17 @@ def describe_pool(name: str) -> str:
 class PoolSpec(Value, frozen=True):
     """The definition of a storage pool.
 
-    :param path: the directory, which is the same on every node.
-    :param shared: whether all nodes see the same files there.
+    :param path: the directory, which is the same on every node; '' for an RBD pool.
+    :param shared: whether all nodes see the same disks. An RBD pool is always shared.
     :param nodes: the nodes that have the pool; empty for all nodes.
     :param tenant: the only tenant that may use the pool; '' for all tenants.
     :param plain_directory: whether `path` may be a directory that is not a mount point.
     :param quotas_mib: the total disk size that each tenant may have in the pool. The key ``*``
         applies to tenants without their own entry.
+    :param driver: UNSET for a directory pool, which has none of the following fields.
+    :param ceph_monitors: the addresses of Ceph's monitors, each with an optional port.
+    :param ceph_pool: the name of the pool in Ceph.
+    :param ceph_user: the Ceph user, without the prefix ``client.``.
     """
 
     name: str = ""
@@ -45,6 +51,20 @@ class PoolSpec(Value, frozen=True):
     tenant: str = ""
     plain_directory: bool = False
     quotas_mib: dict[str, int] = {}
+    driver: PoolDriver | UnsetType = UNSET
+    ceph_monitors: tuple[str, ...] | UnsetType = UNSET
+    ceph_pool: str | UnsetType = UNSET
+    ceph_user: str | UnsetType = UNSET
+
+    @property
+    def is_rbd(self) -> bool:
+        """Whether the disks are RBD images in Ceph."""
+        return self.driver is PoolDriver.RBD
+
+    @property
+    def capabilities(self) -> DriverCapabilities:
+        """What the pool's driver supports."""
+        return CAPABILITIES[self.driver or PoolDriver.DIRECTORY]
 
     def includes(self, node: str) -> bool:
         """Return whether the node is meant to have the pool."""
@@ -127,6 +147,9 @@ class PoolReport(Value, frozen=True):
     so. Other nodes look for this token file to verify that they see the same file system. `problem`
     says why the node cannot use the pool now. `fencing` is set from POOL_FENCING_LEVEL on, and
     keeps its last value while there is a problem.
+
+    In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool
+    that the node can use may stall its guests.
     """
 
     token: str = ""
@@ -134,6 +157,7 @@ class PoolReport(Value, frozen=True):
     size_mib: int = 0
     free_mib: int = 0
     fencing: FencingReport | UnsetType = UNSET
+    warning: str | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):
@@ -141,7 +165,7 @@ class PoolRecord(Value, frozen=True):
 
     `verified` lists the nodes that may use the pool. In a shared pool, each node after the first is
     added once an already verified node has found the new node's token file (see `PoolReport`). This
-    proves that both nodes see the same file system.
+    proves that both nodes see the same file system. `ceph_key` is the key of an RBD pool's user.
     """
 
     spec: PoolSpec
@@ -149,13 +173,20 @@ class PoolRecord(Value, frozen=True):
     revision: int = 1
     reports: dict[str, PoolReport] = {}
     verified: tuple[str, ...] = ()
+    ceph_key: Sealed | UnsetType = UNSET
+
+    @property
+    def ceph_identity(self) -> str:
+        """The token that all verified nodes of an RBD pool have; '' before the first report."""
+        return self.reports[self.verified[0]].token if self.verified else ""
 
 
 class PoolNode(Value, frozen=True):
     """A pool's state on one node. `problem` is empty if the node can use the pool.
 
     `fencing_reason` has the cause and the remedy if `fencing` is UNSAFE or UNVERIFIED. `advice` is
-    a recommendation for the mount that does not affect its safety.
+    a recommendation for the mount that does not affect its safety. `warning` says why guests may
+    stall although the node can use the pool.
     """
 
     node: str = ""
@@ -167,6 +198,7 @@ class PoolNode(Value, frozen=True):
     fencing: PoolFencing = PoolFencing.NONE
     fencing_reason: str = ""
     advice: str = ""
+    warning: str = ""
 
 
 class Pool(Value, frozen=True):

@@ -394,6 +394,8 @@ METHODS: tuple[Method, ...] = (
     _row(_POOL, r.ListPoolsRequest, r.ListPoolsReply),
     _row(_POOL, r.CheckPoolPathRequest, r.CheckPoolPathReply, "cluster.migrate",
          needs_quorum=False),
+    _row(_POOL, r.CheckCephPoolRequest, r.CheckCephPoolReply, "cluster.migrate",
+         needs_quorum=False),
     _row(_NETWORK, r.SetNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
     _row(_NETWORK, r.DeleteNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
     _row(_NETWORK, r.GetNetworkRequest, r.NetworkReply),

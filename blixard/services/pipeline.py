@@ -20,7 +20,12 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.legacy_json import older_form
 from blixard.model.replicated.records import VmRecord
-from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest, SetNodeBmcRequest
+from blixard.model.requests import (
+    FetchVmImageRequest,
+    JoinClusterRequest,
+    SetNodeBmcRequest,
+    SetPoolRequest,
+)
 from blixard.model.syntax import request_id as ids
 from blixard.model.syntax import validate
 from blixard.model.vm import VmSpec
@@ -421,6 +426,8 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
         request = replace(request, password=password, headers=header_fingerprints)
     if isinstance(request, SetNodeBmcRequest):
         request = replace(request, password=secrets.fingerprint(request.password))
+    if isinstance(request, SetPoolRequest) and request.ceph_key:
+        request = replace(request, ceph_key=secrets.fingerprint(request.ceph_key))
     spec = getattr(request, "spec", None)
     if isinstance(spec, VmSpec) and spec.user_data:
         spec = replace(spec, user_data=secrets.fingerprint(spec.user_data))

@@ -226,6 +226,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         sealed = [vm.sealed_user_data for vm in self.vms.values()]
         sealed += (deleted.vm.sealed_user_data for deleted in self.deleted_vms.values())
         sealed += (bmc.password for bmc in self.bmcs.values())
+        sealed += (pool.ceph_key for pool in self.pools.values())
         return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 
     def vms_using_image(self, sha256: str) -> list[VmRecord]:

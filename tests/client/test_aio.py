@@ -209,6 +209,7 @@ NODE_ONLY_METHODS = {
     "UsageService/GetLocalUsage",
     "UsageService/ListLocalUsage",
     "PoolService/CheckPoolPath",
+    "PoolService/CheckCephPool",
     "ProblemService/GetNodeObservations",
     "OperationService/ProbeMigration",
 }

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec import UNSET
+
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
 from blixard.model.pool import Pool, PoolSpec
@@ -20,12 +22,14 @@ class PoolCalls(Calls):
         create_only: bool = False,
         dry_run: bool = False,
         expect_revision: int = 0,
+        ceph_key: str = "",
     ) -> r.PoolReply:
         """Create or change a storage pool.
 
         :param fields: the fields of `spec` to apply. By default, all fields apply.
         :param create_only: fail with ALREADY_EXISTS if the pool exists.
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param ceph_key: the key of an RBD pool's user, or a keyring. '' keeps the stored key.
         """
         request = r.SetPoolRequest(
             spec=spec,
@@ -33,6 +37,7 @@ class PoolCalls(Calls):
             create_only=create_only,
             dry_run=dry_run,
             expect_revision=expect_revision,
+            ceph_key=ceph_key or UNSET,
         )
         return await self._unary(request, r.PoolReply)
 

@@ -81,7 +81,7 @@ class VmLoops:
             )
         )
         pools = PoolAccess(
-            settings.node.name, layout, lambda: node.state, node.consensus.read_index
+            settings.node.name, layout, lambda: node.state, node.consensus.read_index, secrets
         )
         promotion_policy = PromotionPolicy(
             always_verify=settings.vm.verify_before_failover,

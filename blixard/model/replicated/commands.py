@@ -187,6 +187,8 @@ ENCRYPTED_BACKUPS_LEVEL = 18
 """Feature level that adds encrypted backup stores, and the restore of single disks and files."""
 POOLS_LEVEL = 18
 """Feature level that adds storage pools."""
+RBD_LEVEL = 20
+"""Feature level that adds RBD pools, and fencing through Ceph's blocklist."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.pool import PoolReport, PoolSpec
+from blixard.model.replicated.secret import Sealed
 
 
 class PutPool(Value, frozen=True, tag="put_pool"):
-    """Creates a pool with `id`, or changes a pool that is at `expect_revision`."""
+    """Creates a pool with `id`, or changes a pool that is at `expect_revision`.
+
+    `ceph_key` is UNSET unless the command sets or replaces the key of an RBD pool.
+    """
 
     spec: PoolSpec
     id: str
     expect_revision: int = 0
+    ceph_key: Sealed | UnsetType = UNSET
 
 
 class DropPool(Value, frozen=True, tag="drop_pool"):

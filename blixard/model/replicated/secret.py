@@ -27,3 +27,8 @@ class Sealed(Value, frozen=True):
 def user_data_of(vm_uuid: str) -> str:
     """Return the context string that binds encrypted user-data to one VM."""
     return f"vm/{vm_uuid}/user_data"
+
+
+def ceph_key_of(pool_id: str) -> str:
+    """Return the context string that binds an encrypted Ceph key to one pool."""
+    return f"pool/{pool_id}/ceph_key"

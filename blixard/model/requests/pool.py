@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.pool import Pool, PoolSpec
 
@@ -9,7 +11,8 @@ from blixard.model.pool import Pool, PoolSpec
 class SetPoolRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
 
-    With `create_only`, the call fails if the pool exists.
+    With `create_only`, the call fails if the pool exists. `ceph_key` is the key of an RBD pool's
+    user, which no call returns. If it is UNSET, the pool keeps its key.
     """
 
     spec: PoolSpec = PoolSpec()
@@ -17,6 +20,7 @@ class SetPoolRequest(Value, frozen=True):
     create_only: bool = False
     dry_run: bool = False
     expect_revision: int = 0
+    ceph_key: str | UnsetType = UNSET
 
 
 class DeletePoolRequest(Value, frozen=True):
@@ -53,3 +57,13 @@ class CheckPoolPathRequest(Value, frozen=True):
 
 class CheckPoolPathReply(Value, frozen=True):
     problem: str = ""
+
+
+class CheckCephPoolRequest(Value, frozen=True):
+    spec: PoolSpec = PoolSpec()
+    ceph_key: str = ""
+
+
+class CheckCephPoolReply(Value, frozen=True):
+    problem: str = ""
+    identity: str = ""

@@ -3,6 +3,7 @@
 Each node writes a token file into a pool. In a shared pool, each node after the first becomes
 *verified* when an already verified node finds the new node's file. This proves that both nodes see
 the same file system. Verified nodes then run the tests of `blixard.reconcile.pools.lock_tester`.
+An RBD pool needs neither token files nor lock tests, because Ceph reports the pool's identity.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
@@ -43,9 +45,10 @@ def needs_report(recorded: PoolReport | None, current: PoolReport) -> bool:
     """Return whether a pool's state differs noticeably from the recorded state."""
     if recorded is None or (recorded.token, recorded.problem) != (current.token, current.problem):
         return True
-    return recorded.fencing != current.fencing or not is_close(
-        (recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib)
-    )
+    return (recorded.fencing, recorded.warning) != (
+        current.fencing,
+        current.warning,
+    ) or not is_close((recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib))
 
 
 class _PoolTasks(NamedTuple):
@@ -103,8 +106,8 @@ class PoolLoop:
     def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
-        jobs = [self._run(name, wakeup, tester)]
-        if pool.spec.shared:
+        jobs = [self._run_rbd(name)] if pool.spec.is_rbd else [self._run(name, wakeup, tester)]
+        if pool.spec.shared and pool.spec.capabilities.files:
             jobs += [tester.hold(), tester.observe(), LostLockRecovery(ports, name).run()]
         tasks = [spawn(job, name=f"pool {name}", on_failure=self._on_failure) for job in jobs]
         return _PoolTasks(tasks, wakeup, tester)
@@ -123,6 +126,29 @@ class PoolLoop:
                 await wait_for_event(wakeup, INTERVAL_SECONDS)
         finally:
             self._metrics.forget(name)
+
+    async def _run_rbd(self, name: str) -> None:
+        try:
+            while pool := self._ports.state().pools.get(name):
+                try:
+                    await self._report(pool, await self._examine_rbd(pool))
+                except BlixardError as error:
+                    _log.info("failed to report a pool", pool=name, error=str(error))
+                await asyncio.sleep(INTERVAL_SECONDS)
+        finally:
+            self._metrics.forget(name)
+
+    async def _examine_rbd(self, pool: PoolRecord) -> PoolReport:
+        try:
+            status = await self._ports.pools.ceph.refresh(pool)
+        except BlixardError as error:
+            return PoolReport(token=_token(pool, self._ports.node), problem=error.message)
+        return PoolReport(
+            token=status.identity,
+            size_mib=status.size_mib,
+            free_mib=status.free_mib,
+            warning=status.warning or UNSET,
+        )
 
     async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:
         """Examine a pool and report a change. Return whether this node can use the pool."""
@@ -156,6 +182,13 @@ class PoolLoop:
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))
             tester.repeat()
+        return await self._report(pool, report, seen)
+
+    async def _report(
+        self, pool: PoolRecord, report: PoolReport, seen: tuple[str, ...] = ()
+    ) -> bool:
+        """Propose a report that has changed. Return whether this node can use the pool."""
+        ports, node, name = self._ports, self._ports.node, pool.spec.name
         is_usable = node in pool.verified and not report.problem
         self._metrics.update(name, report, verdict(pool, node).fencing, is_usable=is_usable)
         recorded = pool.reports.get(node)

@@ -20,7 +20,9 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.mounts import mount_ids, read_mount
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolMount, PoolRecord
+from blixard.reconcile.pools.ceph_access import CephAccess
 from blixard.reconcile.pools.paths import DiskPaths, root_of
+from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 from blixard.state.pools import disks as pools
 from blixard.state.pools.disks import StoredDisk
@@ -38,6 +40,7 @@ class PoolAccess:
     """This node's access to its storage pools.
 
     :param data: the node's data directory.
+    :param secrets: decrypts the keys of RBD pools.
     """
 
     def __init__(
@@ -46,7 +49,9 @@ class PoolAccess:
         data: Layout,
         state: Callable[[], ClusterState],
         read_index: Callable[[], Awaitable[int]],
+        secrets: SecretBox | None = None,
     ) -> None:
+        self.ceph = CephAccess(secrets)
         self._node = node
         self._data = data
         self._state = state
@@ -102,6 +107,8 @@ class PoolAccess:
 
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
+        if pool.spec.is_rbd:
+            return await self.ceph.probe(pool)
         measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
         work, key = partial(measure, shared=pool.spec.shared), f"probe {token}"
         if (pool.id, self._key_on_mount(pool, key)) in self._calls:
@@ -177,6 +184,7 @@ class PoolAccess:
         return [
             paths.layout(name)
             for name, pool in sorted(paths.state.pools.items())
+            if pool.spec.capabilities.files
             if (with_shared or not pool.spec.shared) and not await self.blocker([name])
         ]
 

@@ -42,7 +42,7 @@ async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
     await ports.pools.require_own(disks)
     if message := reset_wait_message(state, vm, int(time.time() * 1000), HaTimings().margin_ms):
         raise _wait_error(message)
-    for pool in pools:
+    for pool in (pool for pool in pools if pool.spec.capabilities.files):
         in_pool = (disk for disk in disks if disk.location.pool == pool.spec.name)
         look = partial(_is_written, [ports.pools.paths.disk(disk) for disk in in_pool])
         # The pool has just passed its probe, so a call that hangs is waiting for the other host.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.commands import POOLS_LEVEL
+from blixard.model.replicated.commands import POOLS_LEVEL, RBD_LEVEL
 from blixard.model.syntax.rule import NO_RULE
 from blixard.services.base.rpc import Rpc
-from blixard.services.pools import path_check, service
+from blixard.services.pools import ceph_check, path_check, service
 from blixard.services.validation import pools
 from blixard.services.validation.fields import NAME
 from blixard.services.validation.networks import OWNER_OR_ALL
@@ -15,7 +15,7 @@ RPCS = (
     Rpc(
         r.SetPoolRequest,
         service.set_pool,
-        {"spec": NO_RULE._replace(required=True), "update_mask": pools.MASK},
+        {"spec": NO_RULE._replace(required=True), "update_mask": pools.MASK, "ceph_key": NO_RULE},
         check=pools.check_set_pool,
         level=POOLS_LEVEL,
     ),
@@ -23,4 +23,11 @@ RPCS = (
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
     Rpc(r.CheckPoolPathRequest, path_check.check_pool_path, {"path": pools.SPEC["path"]}),
+    Rpc(
+        r.CheckCephPoolRequest,
+        ceph_check.check_ceph_pool,
+        {"spec": NO_RULE._replace(required=True), "ceph_key": NO_RULE},
+        check=pools.check_ceph_request,
+        level=RBD_LEVEL,
+    ),
 )

@@ -14,9 +14,12 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.pool import ANY_TENANT, Pool, PoolNode, PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated.pools import DropPool, PutPool
+from blixard.model.replicated.secret import ceph_key_of
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.yaml_text import dump
+from blixard.services.pools.ceph_check import require_usable
 from blixard.services.pools.path_check import with_checked_paths
+from blixard.services.validation import ceph
 from blixard.services.validation.pools import FIELDS
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -31,7 +34,9 @@ A node cannot use the pool before that check, so the wait lets the client use th
 
 async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
     """Create or change a pool. Setting the same definition again changes nothing."""
-    name = request.spec.name
+    name, secrets = request.spec.name, ctx.node_ctx.secrets
+    if ctx.stored_outcome() is None:
+        await _test_connection(ctx, request)
 
     def decide(state: ClusterState) -> Decision:
         old = state.pools.get(name)
@@ -39,13 +44,16 @@ async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
             message = f"pool {name} already exists"
             raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         spec = _merged(request, PoolSpec(name=name) if old is None else old.spec)
+        key = _new_key(ctx, request, spec, old)
         if old is None:
             body = PutPool(spec=spec, id=ctx.node_ctx.random(8).hex())
-        elif old.spec != spec:
+        elif old.spec != spec or key:
             body = PutPool(spec=spec, id=old.id, expect_revision=old.revision)
         else:
             return Decision(body=None)
-        return Decision(body=body, memo=_diff(old, spec))
+        if key:
+            body = replace(body, ceph_key=secrets.seal(key, ceph_key_of(body.id)))
+        return Decision(body=body, memo=_diff(old, spec, has_new_key=bool(key)))
 
     return await _change(ctx, name, decide, dry_run=request.dry_run)
 
@@ -89,7 +97,7 @@ async def _change(
     record = state.pools.get(name)
     before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
     view = None if record is None else _view(ctx, state, record)
-    if dry_run and view is not None:
+    if dry_run and view is not None and view.spec.capabilities.files:
         view = await with_checked_paths(ctx, view, old.spec if old else None)
     return r.PoolReply(pool=view, changed=bool(memo), before=before, after=after)
 
@@ -115,11 +123,44 @@ async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | No
 def _merged(request: r.SetPoolRequest, old: PoolSpec) -> PoolSpec:
     """Return the old definition with the requested fields, in its canonical form."""
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
-    spec = replace(old, **given)
-    if not spec.path:
+    spec = ceph.canonical_spec(replace(old, **given))
+    if not (spec.path or spec.is_rbd):
         raise invalid("spec.path", "missing: name the pool's directory, such as /mnt/fast")
     quotas_mib = dict(sorted(spec.quotas_mib.items()))
     return replace(spec, nodes=tuple(sorted(set(spec.nodes))), quotas_mib=quotas_mib)
+
+
+def _new_key(
+    ctx: CallContext, request: r.SetPoolRequest, spec: PoolSpec, old: PoolRecord | None
+) -> str:
+    """Return the Ceph key in the request, or '' if the pool keeps its key."""
+    if not spec.is_rbd:
+        if request.ceph_key:
+            raise invalid("ceph_key", "applies only to a pool with the driver rbd")
+        return ""
+    if not request.ceph_key:
+        if old is None or (old.spec.is_rbd and old.spec.ceph_user != spec.ceph_user):
+            raise invalid("ceph_key", "missing: required for a new RBD pool and for a new user")
+        return ""
+    key = ceph.parse_key(request.ceph_key, spec.ceph_user or "")
+    stored = old.ceph_key if old else None
+    return "" if stored and stored.fingerprint == ctx.node_ctx.secrets.fingerprint(key) else key
+
+
+async def _test_connection(ctx: CallContext, request: r.SetPoolRequest) -> None:
+    """Test the connection to Ceph if the request sets or changes it."""
+    old = ctx.node_ctx.state.pools.get(request.spec.name)
+    if old is not None and request.create_only:
+        return
+    spec = _merged(request, PoolSpec(name=request.spec.name) if old is None else old.spec)
+    key = _new_key(ctx, request, spec, old)
+    if not spec.is_rbd or (old is not None and old.spec.ceph_pool != spec.ceph_pool):
+        return  # The state's rule refuses a change of the driver or of the Ceph pool.
+    if old is not None and old.ceph_key and not key:
+        if old.spec.ceph_monitors == spec.ceph_monitors:
+            return
+        key = ctx.node_ctx.secrets.open(old.ceph_key, ceph_key_of(old.id))
+    await require_usable(ctx, spec, key, old)
 
 
 def _is_visible(ctx: CallContext, pool: PoolRecord) -> bool:
@@ -151,6 +192,7 @@ def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
                 fencing=verdict.fencing,
                 fencing_reason=verdict.reason,
                 advice=fencing.mount_advice(mount),
+                warning=report.warning or "",
             )
         )
     return nodes
@@ -173,13 +215,18 @@ def _view(ctx: CallContext, state: ClusterState, pool: PoolRecord) -> Pool:
     )
 
 
-def _diff(old: PoolRecord | None, new: PoolSpec | None) -> bytes:
+def _diff(old: PoolRecord | None, new: PoolSpec | None, *, has_new_key: bool = False) -> bytes:
     """Return both definitions as YAML, encoded for storage with the request's result."""
-    return msgspec.msgpack.encode([_yaml(old.spec if old else None), _yaml(new)])
+    after = _yaml(new) + ("ceph_key: (new key)\n" if has_new_key else "")
+    return msgspec.msgpack.encode([_yaml(old.spec if old else None), after])
 
 
 def _yaml(spec: PoolSpec | None) -> str:
     if spec is None:
         return ""
-    values = asdict(spec) | {"nodes": list(spec.nodes)}
+    values = asdict(spec) | {
+        "nodes": list(spec.nodes),
+        "driver": spec.driver and spec.driver.value,
+        "ceph_monitors": list(spec.ceph_monitors or ()),
+    }
     return dump({field: value for field, value in values.items() if value})

@@ -10,7 +10,7 @@ from blixard.model.errors import invalid
 from blixard.model.pool import ANY_TENANT, DEFAULT_POOL, PoolSpec
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional
-from blixard.services.validation import networks
+from blixard.services.validation import ceph, networks
 from blixard.services.validation.fields import TENANT
 
 FIELDS = tuple(name for name in PoolSpec.__struct_fields__ if name != "name")
@@ -52,6 +52,10 @@ SPEC: Mapping[str, Rule] = {
     "tenant": optional(TENANT),
     "plain_directory": NO_RULE,
     "quotas_mib": Rule(_check_quotas),
+    "driver": NO_RULE,
+    "ceph_monitors": ceph.MONITORS,
+    "ceph_pool": ceph.NAME,
+    "ceph_user": ceph.NAME,
 }
 
 
@@ -60,3 +64,11 @@ def check_set_pool(request: r.SetPoolRequest) -> None:
     check_fields(request.spec, SPEC, "spec.")
     if request.spec.name == DEFAULT_POOL:
         raise invalid("spec.name", f"{DEFAULT_POOL} means the data directory: choose another name")
+
+
+def check_ceph_request(request: r.CheckCephPoolRequest) -> None:
+    """Check the settings that another node asks this node to test."""
+    check_fields(request.spec, SPEC, "spec.")
+    if not request.spec.is_rbd:
+        raise invalid("spec.driver", "must be rbd")
+    ceph.parse_key(request.ceph_key, ceph.canonical_spec(request.spec).ceph_user or "")

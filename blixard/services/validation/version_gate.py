@@ -76,6 +76,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     spec = getattr(request, "spec", None)
     if isinstance(spec, SecurityGroupSpec):
         yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
+    if isinstance(request, r.SetPoolRequest) and (request.spec.is_rbd or request.ceph_key):
+        yield "spec.driver", c.RBD_LEVEL
     if not isinstance(spec, VmSpec):
         return
     yield from required_levels(spec)

@@ -124,6 +124,8 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
     """Return whether VMs can safely fail over between `node` and at least one other node."""
     if not pool.spec.shared:
         return Verdict(PoolFencing.NONE)
+    if pool.spec.is_rbd:
+        return Verdict(PoolFencing.UNSAFE, "RBD pools do not support automatic failover")
     if hazard := mount_hazard(mount_of(pool, node)):
         return Verdict(PoolFencing.UNSAFE, hazard)
     failed = []
@@ -145,6 +147,8 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
 def takeover_blocker(pool: PoolRecord, source: str, target: str) -> str:
     """Return why `target` must not automatically take over the disks of `source`, or ''."""
     name = pool.spec.name
+    if pool.spec.is_rbd:
+        return "RBD pools do not support automatic failover"
     for node in (source, target):
         if hazard := mount_hazard(mount_of(pool, node)):
             return f"pool {name} is unsafe for failover on node {node}: {hazard}"

@@ -31,10 +31,11 @@ def put(state: ClusterState, command: c.Command, body: PutPool) -> RuleResult:
     if old is None:
         if len(state.pools) >= POOLS_MAX:
             raise Refused(Code.RESOURCE_EXHAUSTED, f"the limit of {POOLS_MAX} pools is reached")
-        return _put(state, PoolRecord(spec=spec, id=body.id)), spec.name
+        return _put(state, PoolRecord(spec=spec, id=body.id, ceph_key=body.ceph_key)), spec.name
     _check_change(state, old.spec, spec)
     state = without_lost_replicas(state, old, spec.includes, "spec.nodes")
-    changed = replace(old, spec=spec, revision=old.revision + 1)
+    ceph_key = body.ceph_key or old.ceph_key
+    changed = replace(old, spec=spec, revision=old.revision + 1, ceph_key=ceph_key)
     return _put(state, _with_reports_of(changed, spec.includes)), spec.name
 
 
@@ -64,7 +65,8 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
     Only verified nodes may use the pool. Each node writes a marker file, its token, into the pool.
     In a local pool, a node is verified as soon as it reports its token. In a shared pool, that
     holds only for the first node. A later node is verified when an already verified node finds the
-    new token, which proves that both nodes have mounted the same file system.
+    new token, which proves that both nodes have mounted the same file system. In an RBD pool, all
+    nodes have the same token, which identifies the pool in Ceph.
     """
     pool, node = state.pools.get(body.name), command.proposer
     if pool is None or pool.id != body.id or not pool.spec.includes(node):
@@ -73,6 +75,8 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
         raise Refused(Code.CONFLICT, f"node {node} already has a token in pool {body.name}")
     reports, verified = pool.reports | {node: body.report}, set(pool.verified)
     if body.report.token and not (pool.spec.shared and verified):
+        verified.add(node)
+    if pool.spec.is_rbd and body.report.token and body.report.token == pool.ceph_identity:
         verified.add(node)
     if node in verified:
         seen = set(body.seen_tokens) - {""}
@@ -91,13 +95,16 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
 def put_audit_fields(before: ClusterState, command: c.Command, body: PutPool) -> tuple[str, ...]:
     """Return the audit fields: the names of the fields that changed."""
     old = before.pools.get(body.spec.name)
+    if old is None and body.spec.is_rbd:
+        return ("created", "driver=rbd", f"ceph_pool={body.spec.ceph_pool}")
     if old is None:
         return ("created", f"path={body.spec.path}", *(("shared",) if body.spec.shared else ()))
-    return tuple(key for key, value in asdict(body.spec).items() if value != getattr(old.spec, key))
+    changed = (key for key, value in asdict(body.spec).items() if value != getattr(old.spec, key))
+    return (*changed, *(("ceph_key",) if body.ceph_key else ()))
 
 
 def _check_change(state: ClusterState, old: PoolSpec, new: PoolSpec) -> None:
-    for field in ("path", "shared"):
+    for field in ("driver", "path", "shared", "ceph_pool"):
         if getattr(old, field) != getattr(new, field):
             raise Refused(
                 Code.FAILED_PRECONDITION,

@@ -66,11 +66,13 @@ from blixard.reconcile.volume_files import VolumeFiles
 from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.pools.disks import new_location
 
 SHA = "ab" * 32
+SECRETS = SecretBox(bytes(32))
 IMAGE = ImageRecord(
     name="tiny",
     version="1",
@@ -224,7 +226,7 @@ class Host:
         self.permits.open()
         self.backend = FakeBackend(self.root / "fake", faults=self.faults)
         await self.backend.open()
-        pools = PoolAccess(self.name, self.layout, lambda: self.log.state, self.read_index)
+        pools = PoolAccess(self.name, self.layout, lambda: self.log.state, self.read_index, SECRETS)
         ports = ReconcilePorts(
             node=self.name,
             state=lambda: self.log.state,

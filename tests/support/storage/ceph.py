@@ -11,6 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.model.pool import PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 from tests.support.programs.daemon import ROOT
 
 _SCRIPT = ROOT / "scripts" / "ceph"
@@ -31,6 +34,18 @@ class Ceph:
     def add_cephfs(self) -> None:
         """Start the metadata server `mds.a`, and create the file system `cephfs`."""
         _run(_SCRIPT, "add-cephfs", self.directory)
+
+    def rbd(self, *arguments: str) -> str:
+        """Run the `rbd` command as the administrator, and return its output."""
+        return _run("rbd", "--conf", self.directory / "ceph.conf", *arguments)
+
+    def add_rbd_pool(self, name: str = "vms") -> CephConnection:
+        """Create an RBD pool, and a user of the same name that may use only this pool."""
+        _run(_SCRIPT, "add-rbd", self.directory, name)
+        key = (self.directory / f"{name}.key").read_text().strip()
+        return CephConnection(
+            pool_id="0123456789abcdef", monitors=(self.monitor,), pool=name, user=name, key=key
+        )
 
     @contextmanager
     def hung_osd(self) -> Iterator[None]:
@@ -55,6 +70,18 @@ def ceph_cluster(address: str = "127.0.0.1") -> Iterator[Ceph]:
             yield ceph
         finally:
             _run(_SCRIPT, "down", ceph.directory)
+
+
+def rbd_pool_spec(connection: CephConnection, name: str = "ceph") -> PoolSpec:
+    """Return the definition of a Blixard pool on that Ceph pool."""
+    return PoolSpec(
+        name=name,
+        shared=True,
+        driver=PoolDriver.RBD,
+        ceph_monitors=connection.monitors,
+        ceph_pool=connection.pool,
+        ceph_user=connection.user,
+    )
 
 
 def _run(*command: str | Path) -> str:

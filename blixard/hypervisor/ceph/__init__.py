@@ -1,0 +1,1 @@
+"""Access to an existing Ceph cluster through Ceph's own programs. Start with `commands`."""

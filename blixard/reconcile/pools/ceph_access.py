@@ -1,0 +1,89 @@
+"""Decrypts the keys of RBD pools, and remembers whether Ceph responds to this node.
+
+The pool loop calls `refresh`. All other loops get the latest result from `probe` at once, so an
+unreachable Ceph neither delays them nor makes them pile up processes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from blixard.hypervisor.ceph import probe
+from blixard.hypervisor.ceph.connection import CephConnection, connection_to
+from blixard.hypervisor.ceph.probe import PoolStatus
+from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolRecord
+from blixard.model.replicated.secret import ceph_key_of
+from blixard.security.secretbox import SecretBox
+
+STATUS_SECONDS = 30.0
+"""How often a node reads the capacity and the health, which costs a second of CPU time."""
+
+
+class _Result(NamedTuple):
+    revision: int
+    status_time: float
+    status: PoolStatus | None
+    problem: str = ""
+
+
+class CephAccess:
+    """This node's access to its RBD pools."""
+
+    def __init__(self, secrets: SecretBox | None) -> None:
+        self._secrets = secrets
+        self._results: dict[str, _Result] = {}
+        self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    def connection(self, pool: PoolRecord) -> CephConnection:
+        """Return an RBD pool's connection settings, with the decrypted key.
+
+        :raises BlixardError: FAILED_PRECONDITION if the key cannot be decrypted.
+        """
+        assert self._secrets is not None
+        assert pool.ceph_key is not UNSET
+        key = self._secrets.open(pool.ceph_key, ceph_key_of(pool.id))
+        return connection_to(pool.spec, pool.id, key)
+
+    async def refresh(self, pool: PoolRecord) -> PoolStatus:
+        """Examine a pool now.
+
+        :raises BlixardError: UNAVAILABLE with the pool's problem.
+        """
+        async with self._locks[pool.id]:
+            self._results[pool.id] = await self._examine(pool)
+        return self._latest(pool)
+
+    async def probe(self, pool: PoolRecord) -> tuple[int, int]:
+        """Return a pool's size and free space in MiB as last examined. Raises like `refresh`."""
+        if pool.id not in self._results:
+            async with self._locks[pool.id]:
+                if pool.id not in self._results:
+                    self._results[pool.id] = await self._examine(pool)
+        status = self._latest(pool)
+        return status.size_mib, status.free_mib
+
+    def _latest(self, pool: PoolRecord) -> PoolStatus:
+        result = self._results[pool.id]
+        if result.status is None:
+            raise BlixardError(Code.UNAVAILABLE, result.problem)
+        return result.status
+
+    async def _examine(self, pool: PoolRecord) -> _Result:
+        now, last = asyncio.get_running_loop().time(), self._results.get(pool.id)
+        try:
+            connection = self.connection(pool)
+            await probe.check_response(connection)
+            is_current = last and last.status and last.revision == pool.revision
+            if last and is_current and now < last.status_time + STATUS_SECONDS:
+                return last
+            status = await probe.read_status(connection)
+        except BlixardError as error:
+            return _Result(pool.revision, now, None, error.message)
+        if pool.ceph_identity not in {"", status.identity}:
+            return _Result(pool.revision, now, None, probe.other_pool_message(connection))
+        return _Result(pool.revision, now, status)
