@@ -12,8 +12,8 @@ from typing import Any, cast
 import pytest
 
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
+from blixard.hypervisor.disks import qemu_nbd, stored_disk
 from blixard.hypervisor.host.layout import Layout
-from blixard.hypervisor.libvirt.checkpoints import qemu_nbd, stored_disk
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
 from blixard.model.errors import BlixardError
 from blixard.model.formats.boot_state import BootState

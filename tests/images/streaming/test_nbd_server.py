@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from blixard.fileio import nbd
+from blixard.hypervisor.disks.nbd import connect_unix
 from blixard.hypervisor.host.unix_listener import listen
-from blixard.hypervisor.libvirt.checkpoints.nbd import connect_unix
 from blixard.images.streaming.nbd_server import CONNECTIONS_MAX, NbdServer
 from blixard.images.streaming.trace import TraceRecorder
 from blixard.model.replicated.boot_traces import CHUNKS_MAX, RUNS_MAX

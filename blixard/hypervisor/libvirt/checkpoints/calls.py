@@ -8,12 +8,11 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, StoredDisk
-from blixard.hypervisor.disks import bitmap_files
+from blixard.hypervisor.disks import bitmap_files, qemu_nbd, stored_disk
 from blixard.hypervisor.disks.check import find_damage
 from blixard.hypervisor.disks.checkpoint_names import check_chain
 from blixard.hypervisor.disks.flatten import flatten_into
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
-from blixard.hypervisor.libvirt.checkpoints import qemu_nbd, stored_disk
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 
 

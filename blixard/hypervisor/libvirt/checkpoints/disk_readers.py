@@ -10,9 +10,9 @@ from pathlib import Path
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.checkpoint_names import chain_of, check_range
+from blixard.hypervisor.disks.nbd import READS_AS_ZERO, NbdClient
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import file_errors, write_private
-from blixard.hypervisor.libvirt.checkpoints.nbd import READS_AS_ZERO, NbdClient
 from blixard.model.errors import BlixardError
 
 _ZERO_CHECK_BYTES_MIN = 1 << 20

@@ -20,16 +20,17 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.checkpoints import CheckpointExport
 from blixard.hypervisor.contract.freeze_backoff import FreezeBackoff
-from blixard.hypervisor.disks import bitmap_files
+from blixard.hypervisor.disks import bitmap_files, nbd, qemu_nbd
 from blixard.hypervisor.disks.bitmap_files import BitmapSelector
 from blixard.hypervisor.disks.check import QUICK_CHECK_BYTES, damaged_disk_error, find_damage
 from blixard.hypervisor.disks.checkpoint_names import OpenCheckpoint, chain_of, new_checkpoint_name
 from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
+from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.layout import is_overlay
-from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, nbd, pull_job, qemu_nbd
+from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, pull_job
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
     ExtentSelection,
@@ -37,7 +38,6 @@ from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
     find_unchanged_files,
 )
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
-from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
 from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.errors import BlixardError, Code

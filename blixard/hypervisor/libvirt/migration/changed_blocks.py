@@ -9,9 +9,8 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.changes import DiskChanges
 from blixard.hypervisor.contract.checkpoints import Extent
-from blixard.hypervisor.disks import changes, extents
-from blixard.hypervisor.libvirt.checkpoints import nbd, qemu_nbd
-from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
+from blixard.hypervisor.disks import changes, extents, nbd, qemu_nbd
+from blixard.hypervisor.disks.nbd import NbdClient
 
 
 async def copy_into_overlay(socket: Path, export: str, since: str) -> None:

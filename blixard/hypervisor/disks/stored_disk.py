@@ -7,10 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.checkpoints import Extent, StoredDisk
-from blixard.hypervisor.disks import extents
+from blixard.hypervisor.disks import extents, nbd, qemu_nbd
 from blixard.hypervisor.disks.checkpoint_names import check_range
-from blixard.hypervisor.libvirt.checkpoints import nbd, qemu_nbd
-from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
+from blixard.hypervisor.disks.nbd import NbdClient
 
 _TOP_LAYER_DEPTH = 1
 """The allocation depth of blocks stored in the file itself."""

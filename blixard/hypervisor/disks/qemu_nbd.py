@@ -28,6 +28,7 @@ from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_range
+from blixard.hypervisor.disks.nbd import NbdClient, connect_unix
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import (
     METADATA_BYTES,
@@ -43,7 +44,6 @@ from blixard.hypervisor.host.files import (
     translate_os_error,
 )
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
-from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient, connect_unix
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, RunResult, fd_path, image_sandbox
 
