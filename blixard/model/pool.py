@@ -149,7 +149,8 @@ class PoolReport(Value, frozen=True):
     keeps its last value while there is a problem.
 
     In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool
-    that the node can use may stall its guests.
+    that the node can use may stall its guests. `may_blocklist` says whether the node can fence
+    other clients, and keeps its last value while there is a problem.
     """
 
     token: str = ""
@@ -158,6 +159,7 @@ class PoolReport(Value, frozen=True):
     free_mib: int = 0
     fencing: FencingReport | UnsetType = UNSET
     warning: str | UnsetType = UNSET
+    may_blocklist: bool | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):

@@ -75,8 +75,11 @@ def pool_fault(state: ClusterState, vm: VmRecord) -> str:
 
 
 def has_hung_pool(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether a pool of the VM hangs on its node. A killed guest then cannot exit."""
-    return any(_HANGS in problem for problem in _pool_problems(state, vm).values())
+    """Return whether a mount of the VM hangs on its node. A killed guest then cannot exit."""
+    return any(
+        _HANGS in problem and state.pools[name].spec.capabilities.files
+        for name, problem in _pool_problems(state, vm).items()
+    )
 
 
 def is_reset_harmless(state: ClusterState, node: str) -> bool:

@@ -19,6 +19,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
+from blixard.model.replicated.ceph_clients import InvalidateCephClients, RecordCephClients
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
@@ -49,6 +50,7 @@ from blixard.state.network import records as networks
 from blixard.state.network import security_groups
 from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
+from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
@@ -482,6 +484,8 @@ COMMANDS: Mapping[type, CommandSpec] = {
         pools.drop, "pool/{0.name}", audit_descriptions.deletion_fields, level=c.POOLS_LEVEL
     ),
     pool_commands.ReportPool: CommandSpec(pools.report, "", level=c.POOLS_LEVEL),
+    InvalidateCephClients: CommandSpec(ceph_clients.invalidate, "", level=c.RBD_LEVEL),
+    RecordCephClients: CommandSpec(ceph_clients.record, "", level=c.RBD_LEVEL),
     pool_commands.BeginDiskMove: CommandSpec(
         disk_moves.begin, "", check_proposer=disk_moves.check_proposer, level=c.POOLS_LEVEL
     ),

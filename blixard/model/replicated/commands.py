@@ -35,6 +35,7 @@ from blixard.model.platform import Platform
 from blixard.model.replicated import (
     bmc,
     boot_traces,
+    ceph_clients,
     crashes,
     deleted_vms,
     ha,
@@ -890,6 +891,8 @@ Body = (
     | pools.PutPool
     | pools.DropPool
     | pools.ReportPool
+    | ceph_clients.InvalidateCephClients
+    | ceph_clients.RecordCephClients
     | pools.BeginDiskMove
     | pools.EndDiskMove
     | pools.ForgetObsoleteDisk

@@ -22,6 +22,7 @@ from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
+from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
@@ -174,6 +175,8 @@ class VmRecord(Value, frozen=True):
     `live_change` is set until the node has applied a change. `awaited_addresses` are the changed
     addresses that the running guest has not leased yet. Both are always UNSET before
     LIVE_CHANGES_LEVEL.
+
+    `ceph_clients` is set only for a VM that has had high availability with a disk in an RBD pool.
     """
 
     name: str
@@ -225,6 +228,7 @@ class VmRecord(Value, frozen=True):
     awaited_addresses: tuple[str, ...] | UnsetType = UNSET
     generation_uuid: str | UnsetType = UNSET
     snapshot_scopes: dict[str, SnapshotScope] | UnsetType = UNSET
+    ceph_clients: CephClients | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

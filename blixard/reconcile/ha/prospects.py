@@ -13,6 +13,7 @@ from blixard.scheduler.ha.coverage import host_loss_blocker
 from blixard.scheduler.ha.failover import assign
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import ceph_clients
 
 REARM_LEASES = 0.5
 """For how many lease durations a disarmed VM must have had a target before it is armed again."""
@@ -59,8 +60,10 @@ def assess(
     for assignment in assignments:
         uuid = assignment.vm.uuid
         if is_blocked or not assignment.target:
-            # An operator's switch cannot flap, so it takes effect without a delay.
-            if (assignment.vm.is_armed or uuid in last.held_until) and not state.ha_disarmed:
+            # An operator's switch cannot flap, and neither can the record of the Ceph clients, so
+            # both take effect without a delay.
+            may_flap = not state.ha_disarmed and ceph_clients.is_complete(state, assignment.vm)
+            if (assignment.vm.is_armed or uuid in last.held_until) and may_flap:
                 held_until[uuid] = now + REARM_LEASES * lease_seconds
         elif now < last.held_until.get(uuid, now):
             held_until[uuid] = last.held_until[uuid]

@@ -28,6 +28,7 @@ from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.pools import ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.pools.paths import root_of
@@ -43,12 +44,13 @@ INTERVAL_SECONDS = 5.0
 
 def needs_report(recorded: PoolReport | None, current: PoolReport) -> bool:
     """Return whether a pool's state differs noticeably from the recorded state."""
-    if recorded is None or (recorded.token, recorded.problem) != (current.token, current.problem):
+    if recorded is None or replace(recorded, size_mib=0, free_mib=0) != replace(
+        current, size_mib=0, free_mib=0
+    ):
         return True
-    return (recorded.fencing, recorded.warning) != (
-        current.fencing,
-        current.warning,
-    ) or not is_close((recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib))
+    return not is_close(
+        (recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib)
+    )
 
 
 class _PoolTasks(NamedTuple):
@@ -107,7 +109,9 @@ class PoolLoop:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
         jobs = [self._run_rbd(name)] if pool.spec.is_rbd else [self._run(name, wakeup, tester)]
-        if pool.spec.shared and pool.spec.capabilities.files:
+        if pool.spec.capabilities.blocklist:
+            jobs += [CephClientLoop(ports, name).run(), LostLockRecovery(ports, name).run()]
+        elif pool.spec.shared:
             jobs += [tester.hold(), tester.observe(), LostLockRecovery(ports, name).run()]
         tasks = [spawn(job, name=f"pool {name}", on_failure=self._on_failure) for job in jobs]
         return _PoolTasks(tasks, wakeup, tester)
@@ -139,15 +143,20 @@ class PoolLoop:
             self._metrics.forget(name)
 
     async def _examine_rbd(self, pool: PoolRecord) -> PoolReport:
+        ceph, last = self._ports.pools.ceph, pool.reports.get(self._ports.node, PoolReport())
         try:
-            status = await self._ports.pools.ceph.refresh(pool)
+            status = await ceph.refresh(pool)
+            may_blocklist = await ceph.may_blocklist(pool)
         except BlixardError as error:
-            return PoolReport(token=_token(pool, self._ports.node), problem=error.message)
+            return PoolReport(
+                token=last.token, problem=error.message, may_blocklist=last.may_blocklist
+            )
         return PoolReport(
             token=status.identity,
             size_mib=status.size_mib,
             free_mib=status.free_mib,
             warning=status.warning or UNSET,
+            may_blocklist=may_blocklist,
         )
 
     async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:

@@ -44,6 +44,7 @@ from blixard.reconcile.migration.shutdown import shut_down
 from blixard.reconcile.migration.source_changes import SourceChanges
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
+from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.migration_files import restore_source
 from blixard.reconcile.vm.plan import is_forced_off
@@ -488,11 +489,15 @@ class MigrationSource:
                 else:
                     # `_release_permit` may have revoked the permit without transferring it.
                     self._ports.permits.grant(vm.uuid, vm.permit_epoch)
-                    await self._ports.vms.backend.start(vm.uuid)
+                    await self._boot(vm)
                     reason = f"{reason}; the guest's process had exited and was restarted"
             elif self._operation.way is MigrationWay.RESTART:
-                await self._ports.vms.backend.start(vm.uuid)
+                await self._boot(vm)
         await self._advance(state, reason)
+
+    async def _boot(self, vm: VmRecord) -> None:
+        await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
+        await self._ports.vms.backend.start(vm.uuid)
 
     async def _restore_disks(self) -> bool:
         """Merge the migration's temporary files back into the disks.

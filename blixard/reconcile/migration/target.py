@@ -40,6 +40,7 @@ from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
+from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots
@@ -154,6 +155,8 @@ class MigrationTarget:
         if operation.way is MigrationWay.RESTART:
             await self._discard_stale_memory(vm)
         if should_run_on_target(operation, vm):
+            # If the source never confirmed the migration, its Ceph clients are fenced now.
+            await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
             await self._ports.vms.backend.start(vm.uuid)
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)

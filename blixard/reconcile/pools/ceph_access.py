@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from blixard.hypervisor.ceph import probe
+from blixard.hypervisor.ceph import blocklist, probe
 from blixard.hypervisor.ceph.connection import CephConnection, connection_to
 from blixard.hypervisor.ceph.probe import PoolStatus
 from blixard.model.errors import BlixardError, Code
@@ -22,6 +22,8 @@ from blixard.security.secretbox import SecretBox
 
 STATUS_SECONDS = 30.0
 """How often a node reads the capacity and the health, which costs a second of CPU time."""
+FENCING_CONCURRENCY = 4
+"""For how many VMs a node fences clients at a time. Each client needs a process of its own."""
 
 
 class _Result(NamedTuple):
@@ -32,12 +34,15 @@ class _Result(NamedTuple):
 
 
 class CephAccess:
-    """This node's access to its RBD pools."""
+    """This node's access to its RBD pools. `fenced` has the clients that it has fenced."""
 
     def __init__(self, secrets: SecretBox | None) -> None:
         self._secrets = secrets
         self._results: dict[str, _Result] = {}
         self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._blocklist_tests: dict[tuple[str, int], tuple[bool, float]] = {}
+        self.fencing_slots = asyncio.Semaphore(FENCING_CONCURRENCY)
+        self.fenced: set[str] = set()
 
     def connection(self, pool: PoolRecord) -> CephConnection:
         """Return an RBD pool's connection settings, with the decrypted key.
@@ -66,6 +71,20 @@ class CephAccess:
                     self._results[pool.id] = await self._examine(pool)
         status = self._latest(pool)
         return status.size_mib, status.free_mib
+
+    async def may_blocklist(self, pool: PoolRecord) -> bool:
+        """Return whether the pool's user may add to Ceph's blocklist.
+
+        A test that succeeds changes Ceph's OSD map, so only a failed test is repeated.
+
+        :raises BlixardError: UNAVAILABLE if Ceph does not answer.
+        """
+        key, now = (pool.id, pool.revision), asyncio.get_running_loop().time()
+        is_allowed, retry_time = self._blocklist_tests.get(key, (False, now))
+        if not is_allowed and now >= retry_time:
+            is_allowed = await blocklist.may_fence(self.connection(pool))
+            self._blocklist_tests[key] = is_allowed, now + STATUS_SECONDS
+        return is_allowed
 
     def _latest(self, pool: PoolRecord) -> PoolStatus:
         result = self._results[pool.id]

@@ -16,8 +16,10 @@ from blixard.hypervisor.host import locks
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.pools.ceph_fencing import fence_previous_node
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.scheduler.ha.timings import HaTimings
+from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import disks_of
 from blixard.state.pools.locks import (
     is_wait_message,
@@ -32,9 +34,15 @@ RETRY_SECONDS = 2.0
 async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
     """Check the shared disks of a VM whose guest is off, if the guest is about to start.
 
+    After a failover, this also fences the previous node's Ceph clients.
+
     :raises BlixardError: UNAVAILABLE with the reason DISK_LOCKED, while the start has to wait.
     """
     state = ports.state()
+    if vm.recovering and blocklisted_disks(state, vm):
+        # Fence also for a VM that stays off or is being deleted, because its volumes outlive it.
+        await ports.pools.require_own(blocklisted_disks(state, vm))
+        await fence_previous_node(ports, vm)
     pools = shared_pools_of(state, vm)
     if not pools or vm.deleting or vm.power is Power.STOPPED:
         return

@@ -26,6 +26,7 @@ from blixard.model.replicated.commands import (
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.pending_changes import is_before_sending
+from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import live_changes
 from blixard.reconcile.vm.addresses import plan_addresses
@@ -96,6 +97,7 @@ _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
 _STEPS_NEEDING_SLOT = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Step.REMOVE}
 _STEPS_WRITING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.GROW_DISK, Step.CLONE}
+_STEPS_OPENING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.CLONE, Step.RESTORE}
 
 
 class NextRound(NamedTuple):
@@ -383,6 +385,9 @@ class VmWorker:
         # to this node, because fetching the image may have taken a long time.
         if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require_own(disks_of(self._ports.state(), record))
+        if step in _STEPS_OPENING_DISKS:
+            is_guest_off = observed is None or is_off(observed)
+            await prepare_new_clients(self._ports, self._uuid, is_guest_off=is_guest_off)
         if step in STEPS_NEEDING_PERMIT:
             await self._ports.fencing.admit(self._uuid)
             require_permit(self._ports, self._uuid)

@@ -27,6 +27,7 @@ from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import pool_reservation, requirements
 from blixard.state.placement.capacity import free_capacity
+from blixard.state.pools import ceph_clients
 from blixard.state.pools.failover import fencing_blocker
 
 NOT_ARMED = "the VM's node has not armed the VM"
@@ -106,7 +107,11 @@ def assign_vm(
 ) -> Assignment:
     """Return the `Assignment` of one VM. `assign` describes the parameters."""
     reason = "" if vm.is_armed else requirements.arming_blocker(state, vm, failed_at_ms)
-    if reason := reason or vm_brake(vm, age_ms, timings):
+    if (
+        reason := reason
+        or ceph_clients.failover_blocker(state, vm)
+        or vm_brake(vm, age_ms, timings)
+    ):
         return Assignment(vm, reason=reason)
     if vm.moving is not UNSET and failover.resolve_advice(state, vm):
         target = state.operations[vm.moving].target
@@ -192,6 +197,7 @@ def _deletions(state: ClusterState, node: str) -> list[Assignment]:
         choose_target(state, vm, state.clock_ms)
         for vm in in_start_order(state, vms)
         if vm.is_armed and vm.spec.ha is HaMode.RESTART and vm.moving is UNSET
+        if ceph_clients.is_complete(state, vm)
     )
     return [assignment for assignment in assignments if assignment.target]
 

@@ -11,11 +11,14 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.scheduler.ha.expiry import fencing_wait_ms
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.fencing import mount_of
 from blixard.state.pools.locks import describe_lock_expiry, lock_expiry_seconds, shared_pools_of
 
 START_SECONDS = 2
 """The time to promote a small replica, define the domain and start QEMU."""
+BLOCKLIST_SECONDS = 3
+"""The time to add the old guest's Ceph clients to the blocklist, and to break their locks."""
 READ_BYTES_PER_SECOND = 200 << 20
 """The assumed rate at which a node verifies or copies a replica."""
 CHECKED_BYTES_PER_SECOND = 200 << 30
@@ -37,6 +40,8 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     if not target or (lease := state.leases.get(vm.node)) is None:
         return FailoverTime()
     seconds = fencing_wait_ms(lease, timings_for_lease(lease.lease_ms)) // 1000 + START_SECONDS
+    if blocklisted_disks(state, vm):
+        seconds += BLOCKLIST_SECONDS
     if vm.location.is_shared:
         return max([FailoverTime(seconds), *_lock_waits(state, vm)])
     if (replica := vm.standby_on(target)) is None:

@@ -19,6 +19,7 @@ from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.outcome import Refused
+from blixard.state.pools import ceph_clients
 from blixard.state.pools.failover import fencing_blocker, local_volume_blocker
 from blixard.state.tables import vms as vm_table
 
@@ -31,6 +32,8 @@ def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> Non
     check_expired(state, vm.node, expired_renewal)
     check_armed(vm)
     check_enabled(state, vm)
+    if reason := ceph_clients.failover_blocker(state, vm):
+        raise Refused(Code.CONFLICT, reason)
 
 
 def check_expired(state: ClusterState, node: str, renewal: int) -> None:

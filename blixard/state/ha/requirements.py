@@ -9,6 +9,7 @@ from blixard.model.ha import VOTERS_MIN, HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import ceph_clients
 from blixard.state.pools import failover as shared
 
 DISARMED = "high availability is disarmed in this cluster: run 'blixard cluster ha arm'"
@@ -89,7 +90,10 @@ def arming_blocker(state: ClusterState, vm: VmRecord, now_ms: int) -> str:
     if state.ha_disarmed:
         return DISARMED
     return (
-        quorum_blocker(state) or fencing_blocker(state, vm.node) or disks_blocker(state, vm, now_ms)
+        quorum_blocker(state)
+        or fencing_blocker(state, vm.node)
+        or disks_blocker(state, vm, now_ms)
+        or ceph_clients.failover_blocker(state, vm)
     )
 
 

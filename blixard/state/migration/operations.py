@@ -36,6 +36,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.migration import drain as drain_rules
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, cordons
+from blixard.state.pools import ceph_clients
 from blixard.state.pools import disks as pools
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.old_disks import old_files_blocker
@@ -192,11 +193,10 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
             new = replace(new, attempts=attempts + 1)
         new = replace(new, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:
-        return (
-            _transfer_to_target(state, new)
-            if old.state is not _S.COMPLETING
-            else (put(state, new), new.id)
-        )
+        if old.state is _S.COMPLETING:
+            return put(state, new), new.id
+        state, key = _transfer_to_target(state, new)
+        return ceph_clients.after_migration(state, new.vm, new.epoch), key
     if body.state in ENDED:
         return _end_operation(state, new), new.id
     return put(state, new), new.id

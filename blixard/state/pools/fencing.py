@@ -2,7 +2,8 @@
 
 A failover is safe if no write of the old host can reach a disk after the new host has opened the
 disk. That needs a suitable mount on both hosts, and a passed *lock test*: the new host has seen a
-read lock of the old host, which is how QEMU detects that an image is in use.
+read lock of the old host, which is how QEMU detects that an image is in use. An RBD pool needs
+the right to add to Ceph's blocklist instead: see `blixard.state.pools.ceph_clients`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from __future__ import annotations
 from itertools import permutations
 from typing import NamedTuple
 
-from blixard.model.pool import FencingReport, PoolFencing, PoolMount, PoolRecord
+from msgspec import UNSET
+
+from blixard.model.pool import FencingReport, PoolFencing, PoolMount, PoolRecord, PoolReport
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import problem_on
@@ -125,7 +128,7 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
     if not pool.spec.shared:
         return Verdict(PoolFencing.NONE)
     if pool.spec.is_rbd:
-        return Verdict(PoolFencing.UNSAFE, "RBD pools do not support automatic failover")
+        return _blocklist_verdict(pool, node)
     if hazard := mount_hazard(mount_of(pool, node)):
         return Verdict(PoolFencing.UNSAFE, hazard)
     failed = []
@@ -144,11 +147,25 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
     return Verdict(PoolFencing.UNVERIFIED, _UNTESTED)
 
 
+def _blocklist_verdict(pool: PoolRecord, node: str) -> Verdict:
+    may_blocklist = pool.reports.get(node, PoolReport()).may_blocklist
+    if may_blocklist is UNSET:
+        return Verdict(PoolFencing.UNVERIFIED, "the node has not tested Ceph's blocklist yet")
+    if not may_blocklist:
+        return Verdict(
+            PoolFencing.UNSAFE,
+            f"the Ceph user client.{pool.spec.ceph_user} may not add to the blocklist: give the "
+            "user the capability mon 'profile rbd'",
+        )
+    return Verdict(PoolFencing.SAFE)
+
+
 def takeover_blocker(pool: PoolRecord, source: str, target: str) -> str:
     """Return why `target` must not automatically take over the disks of `source`, or ''."""
     name = pool.spec.name
     if pool.spec.is_rbd:
-        return "RBD pools do not support automatic failover"
+        reason = _blocklist_verdict(pool, target).reason
+        return reason and f"pool {name} is unsafe for failover to node {target}: {reason}"
     for node in (source, target):
         if hazard := mount_hazard(mount_of(pool, node)):
             return f"pool {name} is unsafe for failover on node {node}: {hazard}"

@@ -1,0 +1,179 @@
+"""A node's side of fencing on RBD pools. See `blixard.state.pools.ceph_clients` for the protocol.
+
+The caller of each function holds the VM's lock, so no step opens a client meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import NamedTuple
+
+import structlog
+from msgspec import UNSET
+
+from blixard.hypervisor.ceph import blocklist
+from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.hypervisor.contract.backend import Observation
+from blixard.model.errors import BlixardError, Code
+from blixard.model.ha import HaMode
+from blixard.model.replicated.ceph_clients import (
+    CephClients,
+    InvalidateCephClients,
+    RecordCephClients,
+)
+from blixard.model.replicated.commands import Body
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.cluster import ClusterState
+from blixard.state.pools.ceph_clients import blocklisted_disks, disk_turns, is_complete
+from blixard.state.pools.disks import StoredDisk
+
+_log = structlog.get_logger(__name__)
+
+
+class _Image(NamedTuple):
+    disk: StoredDisk
+    connection: CephConnection
+    name: str
+
+
+def needs_listing(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM's node should record the guest's clients now."""
+    is_wanted = vm.spec.ha is HaMode.RESTART or vm.ceph_clients is not UNSET
+    is_busy = vm.moving is not UNSET or vm.recovering or vm.deleting
+    return is_wanted and not is_busy and not is_complete(state, vm)
+
+
+async def prepare_new_clients(ports: ReconcilePorts, uuid: str, *, is_guest_off: bool) -> None:
+    """Call this before a step that can open an image for writing, with a current state.
+
+    :raises BlixardError: CONFLICT if the VM has left this node; UNAVAILABLE if Ceph fails.
+    """
+    vm = ports.state().vms.get(uuid)
+    if vm is None or vm.ceph_clients is UNSET or not blocklisted_disks(ports.state(), vm):
+        return
+    await _commit(ports, InvalidateCephClients(uuid=uuid, epoch=vm.permit_epoch))
+    await _fence_recorded_clients(ports, vm, is_guest_off=is_guest_off)
+
+
+async def fence_previous_node(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Fence the clients of the node from which a VM has failed over. Safe to repeat.
+
+    :raises BlixardError: UNAVAILABLE until Ceph has confirmed the fencing.
+    """
+    images, clients = _images(ports, vm), vm.ceph_clients or CephClients(epoch=0)
+    addresses = set(clients.addresses)
+    if clients.disks is None:
+        # An operator or the old node has confirmed that the guest has ended. Fence the clients that
+        # Ceph still knows nevertheless, because their last writes may be under way.
+        addresses.update(*await _list_watchers(images))
+    await _fence(ports, vm, images, addresses, with_lock_owners=True)
+
+
+async def record_clients(ports: ReconcilePorts, vm: VmRecord, guest: Observation | None) -> None:
+    """List the clients of a VM's guest, and record them.
+
+    :param guest: None if the VM has no QEMU process.
+    :raises BlixardError: UNAVAILABLE if the clients cannot be identified yet.
+    """
+    if vm.ceph_clients is UNSET or vm.ceph_clients.disks is not None:
+        await _commit(ports, InvalidateCephClients(uuid=vm.uuid, epoch=vm.permit_epoch))
+    await ports.read_index()
+    current = ports.state().vms.get(vm.uuid)
+    if current is None or current.revision != vm.revision or current.ceph_clients is UNSET:
+        raise BlixardError(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
+    await _fence_recorded_clients(ports, current, is_guest_off=guest is None)
+    images = _images(ports, current)
+    in_use = [
+        image
+        for image in images
+        if guest is not None and image.disk.ref.volume in {"", *guest.volumes}
+    ]
+    addresses = set()
+    for image, watchers in zip(in_use, await _list_watchers(in_use), strict=True):
+        # Without a watcher, QEMU has lost its connection. A second watcher may be a Ceph daemon or
+        # an administrator's program, which a failover must not fence.
+        if len(watchers) != 1:
+            message = f"{image.name} has {len(watchers)} clients, and should have only QEMU"
+            raise BlixardError(Code.UNAVAILABLE, message)
+        addresses |= watchers
+    clients = CephClients(
+        epoch=vm.permit_epoch,
+        turn=current.ceph_clients.turn,
+        addresses=tuple(sorted(addresses)),
+        disks=disk_turns([image.disk for image in images]),
+    )
+    await _commit(ports, RecordCephClients(uuid=vm.uuid, clients=clients))
+
+
+async def _fence_recorded_clients(
+    ports: ReconcilePorts, vm: VmRecord, *, is_guest_off: bool
+) -> None:
+    """Fence the recorded clients that do not belong to a guest that runs on this node."""
+    clients = vm.ceph_clients
+    if clients is UNSET or not clients.addresses:
+        return
+    images, addresses = _images(ports, vm), set(clients.addresses) - ports.pools.ceph.fenced
+    if addresses and clients.epoch == vm.permit_epoch:
+        if not is_guest_off:
+            return
+        # A QEMU that was killed has not closed its images. Ceph would let the next QEMU wait 30 s.
+        addresses &= set[str]().union(*await _list_watchers(images))
+    if addresses:
+        await _fence(ports, vm, images, addresses, with_lock_owners=False)
+
+
+async def _fence(
+    ports: ReconcilePorts,
+    vm: VmRecord,
+    images: list[_Image],
+    addresses: set[str],
+    *,
+    with_lock_owners: bool,
+) -> None:
+    """Fence clients in the Ceph cluster of each image, and break their locks."""
+    access = ports.pools.ceph
+    async with access.fencing_slots:
+        locks = await asyncio.gather(
+            *(blocklist.list_locks(image.connection, image.name) for image in images)
+        )
+        if with_lock_owners:
+            addresses = addresses | {lock.address for found in locks for lock in found}
+        if not (addresses and images):
+            return
+        for connection in {image.connection for image in images}:
+            await blocklist.fence(connection, addresses)
+        access.fenced.update(addresses)
+        _log.warning("fenced Ceph clients", vm=vm.name, clients=sorted(addresses))
+        await asyncio.gather(
+            *(
+                blocklist.break_lock(image.connection, image.name, lock)
+                for image, image_locks in zip(images, locks, strict=True)
+                for lock in image_locks
+                if lock.address in addresses
+            )
+        )
+
+
+def _images(ports: ReconcilePorts, vm: VmRecord) -> list[_Image]:
+    paths = ports.pools.paths
+    return [
+        _Image(
+            disk,
+            ports.pools.ceph.connection(paths.state.pools[disk.location.pool]),
+            str(paths.disk(disk)).removeprefix("rbd:"),
+        )
+        for disk in blocklisted_disks(paths.state, vm)
+    ]
+
+
+async def _list_watchers(images: list[_Image]) -> list[set[str]]:
+    return await asyncio.gather(
+        *(blocklist.list_watchers(image.connection, image.name) for image in images)
+    )
+
+
+async def _commit(ports: ReconcilePorts, command: Body) -> None:
+    outcome = await ports.propose(command)
+    if outcome.code is not None:
+        raise BlixardError(Code.CONFLICT, outcome.message)
