@@ -2,7 +2,8 @@
 
 Start with `contract.backend`, which has the `Backend` protocol and its value types. `libvirt`
 implements the protocol with libvirt and QEMU, and `fake` simulates a hypervisor. `qga` talks to the
-QEMU guest agent. `disks`, `host` and `networks` hold the helpers that the backends share.
+QEMU guest agent. `storage` has the drivers for the disks in directories and in Ceph. `disks`,
+`host` and `networks` hold the helpers that the backends share.
 
 For example, `define(domain)` on the libvirt backend takes these steps:
 

@@ -19,6 +19,7 @@ class DriverCapabilities:
 
     :param files: whether the pool is a directory that every node of the pool can open.
     :param memory_snapshots: whether a snapshot can include the guest's memory.
+    :param movable_snapshots: whether a disk can move into or out of the pool with snapshots.
     :param image_streaming: whether a guest can boot before its node has the whole image.
     :param replication: whether the disks can be the source of replicas, or hold replicas.
     :param blocklist: whether the storage can reject the writes of a fenced node's clients.
@@ -26,6 +27,7 @@ class DriverCapabilities:
 
     files: bool
     memory_snapshots: bool
+    movable_snapshots: bool
     image_streaming: bool
     replication: bool
     blocklist: bool
@@ -33,11 +35,17 @@ class DriverCapabilities:
 
 CAPABILITIES = {
     PoolDriver.DIRECTORY: DriverCapabilities(
-        files=True, memory_snapshots=True, image_streaming=True, replication=True, blocklist=False
+        files=True,
+        memory_snapshots=True,
+        movable_snapshots=True,
+        image_streaming=True,
+        replication=True,
+        blocklist=False,
     ),
     PoolDriver.RBD: DriverCapabilities(
         files=False,
         memory_snapshots=False,
+        movable_snapshots=False,
         image_streaming=False,
         replication=False,
         blocklist=True,

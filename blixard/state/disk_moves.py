@@ -19,6 +19,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks
+from blixard.state.pools.capabilities import pool_that_drops_snapshots
 from blixard.state.pools.disks import StoredDisk
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
@@ -51,6 +52,8 @@ def move_blocker(state: ClusterState, disk: StoredDisk, vm: VmRecord | None) -> 
         return reason
     if vm is not None and is_verifying(vm):  # A move would lose the record of the guest's writes.
         return "the disks are being verified after a failover"
+    if vm is not None and vm.kept_snapshots and (pool := pool_that_drops_snapshots(state, disk)):
+        return f"the VM has snapshots, which cannot move into or out of pool {pool}: delete them"
     return "" if vm is None else _vm_blocker(state, vm)
 
 

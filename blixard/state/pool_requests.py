@@ -12,6 +12,7 @@ from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks
+from blixard.state.pools.capabilities import pool_that_drops_snapshots
 from blixard.state.pools.disks import StoredDisk
 
 
@@ -34,7 +35,7 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
         if old is None or old.requested_pool != disk.requested_pool:
             _check_destination(after, disk, field)
             if old is not None and vm is not None and disk.requested_pool != disk.location.pool:
-                _check_no_snapshots(after, vm, field)
+                _check_no_snapshots(after, vm, disk, field)
         if old != disk:
             _check_tenant(before, after, disk, field)
     if vm is not None and vm.spec.protect.copies:
@@ -54,7 +55,14 @@ def _check_destination(state: ClusterState, disk: StoredDisk, field: str) -> Non
         raise Refused(Code.RESOURCE_EXHAUSTED, reason, field=field, reason=Reason.NODE_FULL)
 
 
-def _check_no_snapshots(state: ClusterState, vm: VmRecord, field: str) -> None:
+def _check_no_snapshots(state: ClusterState, vm: VmRecord, disk: StoredDisk, field: str) -> None:
+    if vm.kept_snapshots and (pool := pool_that_drops_snapshots(state, disk)):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} has snapshots, which cannot move into or out of pool {pool}: delete the "
+            "snapshots, or clone the VM",
+            field=field,
+        )
     if vm.kept_snapshots and state.level < c.SNAPSHOT_DISKS_LEVEL:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         raise Refused(

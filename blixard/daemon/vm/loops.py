@@ -83,6 +83,7 @@ class VmLoops:
         pools = PoolAccess(
             settings.node.name, layout, lambda: node.state, node.consensus.read_index, secrets
         )
+        backend.use_rbd_pools(pools.find_connection)
         promotion_policy = PromotionPolicy(
             always_verify=settings.vm.verify_before_failover,
             scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,

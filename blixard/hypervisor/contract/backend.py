@@ -13,6 +13,7 @@ from typing import Protocol
 
 import msgspec
 
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.adoption import AdoptionBackend
 from blixard.hypervisor.contract.agent import GuestAgentBackend
 from blixard.hypervisor.contract.changes import ChangesBackend
@@ -31,6 +32,7 @@ from blixard.hypervisor.contract.domain import (
 from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.contract.pools import PoolBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
+from blixard.hypervisor.contract.storage import StorageDriver
 from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
@@ -407,6 +409,15 @@ class Backend(
         """Set the function that returns the networks that are defined for the whole cluster.
 
         The backend calls `read` from any thread.
+        """
+
+    def storage(self, path: str) -> StorageDriver:
+        """Return the driver of the disk at `path`, for calls that do not involve a domain."""
+
+    def use_rbd_pools(self, find_connection: Callable[[str], CephConnection | None]) -> None:
+        """Set the function that returns the connection to an RBD pool, given the pool's ID.
+
+        The backend calls the function from any thread. It returns None for an unknown pool.
         """
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:

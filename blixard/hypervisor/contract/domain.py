@@ -27,10 +27,10 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
-    """The root disk: a qcow2 file that stores the differences from a read-only base image.
+    """The root disk, which stores the differences from a read-only base image.
 
-    :param path: absolute path of the overlay, inside the domain's directory or a storage pool.
-        undefine() never removes or changes a file in a pool that is shared.
+    :param path: the disk's path (see `blixard.hypervisor.contract.storage`), inside the domain's
+        directory or a storage pool. undefine() never removes or changes a disk in a shared pool.
     :param base_path: absolute path of the base image, which is never written.
     :param base_format: ``raw`` or ``qcow2``; never probed from the content.
     :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
@@ -68,7 +68,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """A volume attached as an additional disk, writable by default.
 
     :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
-    :param path: absolute path of the volume's file, outside the domain's directory.
+    :param path: the volume's path, outside the domain's directory.
     :param bus: None for the bus of the root disk.
     """
 

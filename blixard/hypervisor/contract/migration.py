@@ -44,6 +44,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param accepts_snapshots: whether a live migration may bring the guest's snapshots. If not, the
         live migration of a guest with snapshots fails.
     :param root_path: the root disk, if it is in a storage pool.
+    :param base_format: the format of the base image; '' if the target has an older version.
     """
 
     name: str
@@ -59,6 +60,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     since: str = ""
     accepts_snapshots: bool = False
     root_path: str = ""
+    base_format: str = ""
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):

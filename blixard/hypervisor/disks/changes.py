@@ -94,6 +94,11 @@ async def create_snapshot(path: Path, name: str) -> None:
     await _run_snapshot_command(path, "-c", name)
 
 
+async def revert_snapshot(path: Path, name: str) -> None:
+    """Durably give a file the content of one of its internal snapshots."""
+    await _run_snapshot_command(path, "-a", name)
+
+
 async def delete_snapshot(path: Path, name: str) -> None:
     """Durably delete an internal snapshot, if the file has it."""
     header = await asyncio.to_thread(read_header, path)

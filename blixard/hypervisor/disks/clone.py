@@ -20,7 +20,7 @@ from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.contract.snapshots import check_snapshot_name
 from blixard.hypervisor.disks.copy import OverlayInspector
 from blixard.hypervisor.disks.volume_files import remove_volume
-from blixard.hypervisor.host.check import check_path, check_uuid
+from blixard.hypervisor.host.check import check_disk_path, check_uuid
 from blixard.hypervisor.host.files import make_directory, remove_directory, translate_os_error
 from blixard.model.errors import BlixardError, Code
 
@@ -36,7 +36,7 @@ def check_clone_source(clone_source: CloneSource) -> None:
     if clone_source.snapshot:
         check_snapshot_name(clone_source.snapshot)
     for path in (*clone_source.volumes, *clone_source.volumes.values()):
-        check_path("volumes", path)
+        check_disk_path("volumes", path)
 
 
 def missing_snapshot_error(clone_source: CloneSource) -> BlixardError:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -70,25 +71,52 @@ async def flatten(
     async with AsyncExitStack() as stack:
         fds, image = await _open_chain(stack, source, format_, sandbox)
         await stack.enter_async_context(_lend_to_sandbox(fd, sandbox))
-        arguments = ("convert", "-q", "-O", target_format, json_filename(image), fd_path(fd))
-        limits = Limits(
-            wall_seconds=_TIMEOUT_SECONDS,
-            cpu_seconds=_TIMEOUT_SECONDS,
-            file_bytes=size_bytes + size_bytes // 64 + METADATA_BYTES,
+        limits = Limits(wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS)
+        return await convert(
+            image,
+            fds,
+            fd,
+            size_bytes,
+            on_progress,
+            sandbox=sandbox,
+            limits=limits,
+            name=str(source),
+            target_format=target_format,
         )
-        # A plain create_task is safe here: every path awaits the task, so no failure is lost.
-        run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
-        work = asyncio.get_running_loop().create_task(run)
-        try:
-            while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
-                if not await on_progress(os.fstat(fd).st_blocks * 512, size_bytes):
-                    return False
-            result = await _await_result(work)
-        finally:
-            await cancel_and_wait(work)
+
+
+async def convert(
+    image: BlockNode,
+    fds: Sequence[int],
+    fd: int,
+    size_bytes: int,
+    on_progress: ProgressCallback,
+    *,
+    sandbox: Sandbox,
+    limits: Limits,
+    name: str,
+    target_format: str = "qcow2",
+) -> bool:
+    """Like `flatten`, for any block node.
+
+    :param fds: the descriptors that `image` refers to.
+    :param name: how messages refer to the source.
+    """
+    arguments = ("convert", "-q", "-O", target_format, json_filename(image), fd_path(fd))
+    limits = replace(limits, file_bytes=size_bytes + size_bytes // 64 + METADATA_BYTES)
+    # A plain create_task is safe here: every path awaits the task, so no failure is lost.
+    run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
+    work = asyncio.get_running_loop().create_task(run)
+    try:
+        while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
+            if not await on_progress(os.fstat(fd).st_blocks * 512, size_bytes):
+                return False
+        result = await _await_result(work)
+    finally:
+        await cancel_and_wait(work)
     if result.status:
         stderr = result.stderr.decode("utf-8", "replace")
-        raise _exit_error(result.status, stderr.replace(fd_path(fds[0]), str(source)))
+        raise _exit_error(result.status, stderr.replace(fd_path(fds[0]), name))
     return True
 
 

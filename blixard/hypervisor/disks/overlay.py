@@ -84,8 +84,11 @@ def read_header(path: Path) -> Qcow2Header | None:
         ) from error
 
 
-def check_base(overlay: Overlay) -> None:
-    """Raise FAILED_PRECONDITION unless the base is standalone and no larger than the overlay."""
+def check_base(overlay: Overlay) -> int:
+    """Return the virtual size of the base.
+
+    Raises FAILED_PRECONDITION unless the base is standalone and no larger than the overlay.
+    """
     base = Path(overlay.base_path)
     if not base.is_file():
         raise _unusable_base_error(overlay, "is missing or not a regular file")
@@ -107,6 +110,7 @@ def check_base(overlay: Overlay) -> None:
             f"{size} bytes",
             field="overlay.size_bytes",
         )
+    return size
 
 
 def check_existing(overlay: Overlay, header: Qcow2Header) -> None:

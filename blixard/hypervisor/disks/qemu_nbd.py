@@ -14,8 +14,8 @@ import os
 import shutil
 import socket
 import tempfile
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -28,10 +28,11 @@ from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_range
-from blixard.hypervisor.disks.nbd import NbdClient, connect_unix
+from blixard.hypervisor.disks.nbd import ALLOCATION, NbdClient, connect_unix
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import (
     METADATA_BYTES,
+    BlockNode,
     block_node,
     exit_error,
     json_filename,
@@ -45,7 +46,7 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Limits, RunResult, fd_path, image_sandbox
+from blixard.security.sandbox import Limits, RunResult, Sandbox, fd_path, image_sandbox
 
 QEMU_NBD = "qemu-nbd"
 
@@ -67,10 +68,7 @@ async def serve_disk(
     is full, and UNAVAILABLE on a timeout or if another process uses the file.
     """
     header = await _require_header(path)
-    program = shutil.which(QEMU_NBD)
-    if program is None:
-        message = f"{QEMU_NBD} is not installed on this host: install the package qemu-utils"
-        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    program = _find_program()
     async with AsyncExitStack() as stack:
         with file_errors(f"opening {path}"):
             listener, connections = _listen_and_connect(len(contexts))
@@ -87,7 +85,8 @@ async def serve_disk(
                 *options,
                 _json_filename(fd, base, header.backing_format),
             )
-            server = _start(program, arguments, listener, [fd, *base], header.size_bytes)
+            limits = _limits_for_writing(fd, header.size_bytes)
+            server = _start(program, arguments, listener, [fd, *base], image_sandbox(), limits)
             stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, clients)))
             try:
                 for client, context in zip(clients, contexts, strict=True):
@@ -97,6 +96,62 @@ async def serve_disk(
                 raise
         yield clients
         await _stop_and_check(server, clients, fd, path)
+
+
+@asynccontextmanager
+async def serve_image(path: Path, format_: str) -> AsyncIterator[NbdClient]:
+    """Serve a base image for reading, with the context `ALLOCATION`. Raises like `serve_disk`."""
+    with file_errors(f"opening {path}"):
+        opened = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
+    limits = Limits(wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS)
+    with inheritable(opened) as fd:
+        node, sandbox = block_node(fd, format_), image_sandbox()
+        async with serve_node(
+            str(path), node, [fd], ("--read-only",), sandbox=sandbox, limits=limits
+        ) as client:
+            yield client
+
+
+@asynccontextmanager
+async def serve_node(
+    name: str,
+    node: BlockNode,
+    fds: Sequence[int],
+    options: Sequence[str],
+    *,
+    sandbox: Sandbox,
+    limits: Limits,
+) -> AsyncIterator[NbdClient]:
+    """Serve any block node, with the context `ALLOCATION`. Raises like `serve_disk`.
+
+    :param name: how messages refer to the disk.
+    :param fds: the descriptors that `node` refers to, each from `inheritable`.
+    """
+    program = _find_program()
+    async with AsyncExitStack() as stack:
+        with file_errors(f"opening {name}"):
+            listener, (connection,) = _listen_and_connect(1)
+        stack.callback(listener.close)
+        client = NbdClient(connection, name)
+        stack.push_async_callback(client.close)
+        server = _start(program, (*options, json_filename(node)), listener, fds, sandbox, limits)
+        stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, [client])))
+        try:
+            await client.open("", ALLOCATION)
+        except BlixardError:
+            await _stop_and_check(server, [client], fds[0], name)
+            raise
+        yield client
+        await _stop_and_check(server, [client], fds[0], name)
+
+
+@contextmanager
+def inheritable(fd: int) -> Iterator[int]:
+    """Close `fd`, and yield a duplicate with a number that qemu-nbd does not use itself."""
+    with closing_fd(fd):
+        duplicate = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
+    with closing_fd(duplicate):
+        yield duplicate
 
 
 @asynccontextmanager
@@ -197,19 +252,30 @@ def _json_filename(fd: int, base: Sequence[int], base_format: str) -> str:
     return json_filename(block_node(fd, "qcow2", backing))
 
 
+def _find_program() -> str:
+    if (program := shutil.which(QEMU_NBD)) is None:
+        message = f"{QEMU_NBD} is not installed on this host: install the package qemu-utils"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return program
+
+
+def _limits_for_writing(fd: int, size_bytes: int) -> Limits:
+    max_file_bytes = os.fstat(fd).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
+    return Limits(
+        wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=max_file_bytes
+    )
+
+
 def _start(
     program: str,
     extra_arguments: Sequence[str],
     listener: socket.socket,
     fds: Sequence[int],
-    size_bytes: int,
+    sandbox: Sandbox,
+    limits: Limits,
 ) -> asyncio.Task[RunResult]:
-    max_file_bytes = os.fstat(fds[0]).st_size + size_bytes + size_bytes // 64 + METADATA_BYTES
-    limits = Limits(
-        wall_seconds=_TIMEOUT_SECONDS, cpu_seconds=_TIMEOUT_SECONDS, file_bytes=max_file_bytes
-    )
     arguments = ("-c", _SOCKET_ACTIVATION_SCRIPT, program, *extra_arguments)
-    run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
+    run = sandbox.run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
     # Close the listener when qemu-nbd exits. If the listener stayed open, a client in its backlog
@@ -227,7 +293,7 @@ async def _stop_server(server: asyncio.Task[RunResult], connections: Sequence[Nb
 
 
 async def _stop_and_check(
-    server: asyncio.Task[RunResult], connections: Sequence[NbdClient], fd: int, path: Path
+    server: asyncio.Task[RunResult], connections: Sequence[NbdClient], fd: int, path: Path | str
 ) -> None:
     """Stop qemu-nbd, and raise its error if it failed."""
     await run_uninterrupted(_stop_server(server, connections))

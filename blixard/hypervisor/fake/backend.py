@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from pathlib import Path
 
 import msgspec
 
@@ -21,7 +20,6 @@ from blixard.hypervisor.fake.guests import FakeGuests
 from blixard.hypervisor.fake.machine import apply_resize
 from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.hypervisor.fake.networks import check_bridges
-from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.pools import FakePools
 from blixard.hypervisor.fake.power import FakePower
 from blixard.hypervisor.fake.snapshots import FakeSnapshots
@@ -108,9 +106,9 @@ class FakeBackend(
         self._check_name(domain)
         if existing is not None and existing.domain.directory != domain.directory:
             raise _wrong_directory_error(existing.domain, domain.directory)
-        async with prepare_storage(domain, make_placeholder):
+        async with prepare_storage(domain, self._create_root_disk):
             self._inject_fault("define:commit", domain.uuid)
-            size = await asyncio.to_thread(placeholder_bytes, Path(domain.overlay.path))
+            size = await self._root_disk_bytes(domain.overlay.path)
             if existing is None:
                 existing = await asyncio.to_thread(self._store.new_record, domain)
             record = msgspec.structs.replace(existing, domain=domain, disk_bytes=size, reverting=0)

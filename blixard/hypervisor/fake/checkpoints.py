@@ -35,6 +35,7 @@ from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.formats.boot_state import BootState
 
 
@@ -126,6 +127,7 @@ class FakeCheckpoints(FakeDomains):
     async def write_disk(
         self, path: str, size_bytes: int, *, base: Overlay | None = None
     ) -> AsyncIterator[DiskWriter]:
+        self._refuse_rbd("write", [path])
         check_path("path", path)
         check_size("size_bytes", size_bytes)
         self._begin_call("write_disk", path)
@@ -141,6 +143,8 @@ class FakeCheckpoints(FakeDomains):
         yield _Reader(disk, None, partial(self._inject_fault, "read_disk:read", path))
 
     async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        if is_rbd(path):
+            return ""
         check_path("path", path)
         self._begin_call("check_disk", uuid or path)
         return await asyncio.to_thread(content.find_damage, path, base_path)
@@ -151,6 +155,7 @@ class FakeCheckpoints(FakeDomains):
         record = self._require_record(uuid)
         domain = (record.state in ACTIVE_STATES and record.booted) or record.domain
         paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
+        self._refuse_rbd("read", paths)
         for path in () if record.state in ACTIVE_STATES else paths:
             if problem := await asyncio.to_thread(content.find_damage, path):
                 raise damaged_disk_error(path, problem)

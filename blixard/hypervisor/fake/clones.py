@@ -55,6 +55,8 @@ class FakeClones(FakeDomains):
         if record is None:
             raise cannot_copy_error(clone_source.uuid, "does not exist")
         root = record.domain.overlay.path
+        copies = (domain.overlay.path, *clone_source.volumes.values())
+        self._refuse_rbd("copy", (root, *clone_source.volumes, *copies))
         await asyncio.to_thread(
             disk_clone.check_files, Path(root), domain, clone_source, is_placeholder
         )

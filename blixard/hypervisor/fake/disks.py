@@ -11,14 +11,20 @@ from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile
 from blixard.hypervisor.contract.adoption import OrphanPredicate, never_orphaned, require_adoptable
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, ProgressCallback
 from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, cannot_copy_error, copy_root_disk
-from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import is_placeholder, write_all, write_placeholder
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import nvram_tpm
-from blixard.hypervisor.host.check import check_domain, check_path, check_size, check_uuid
+from blixard.hypervisor.host.check import (
+    check_disk_path,
+    check_domain,
+    check_path,
+    check_size,
+    check_uuid,
+)
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
 
@@ -49,16 +55,24 @@ class FakeDisks(FakeDomains):
     async def create_volume(self, path: str, size_bytes: int) -> None:
         check_size("size_bytes", size_bytes)
         self._begin_call("create_volume")
+        if is_rbd(path):
+            await self._storage.rbd.create_volume(path, size_bytes)
+            return
         file = Path(check_path("path", path))
         await asyncio.to_thread(fake_volumes.create_volume, file, size_bytes)
 
     async def volume_bytes(self, path: str) -> int | None:
         self._begin_call("volume_bytes")
+        if is_rbd(path):
+            return await self._storage.rbd.size(path)
         return await asyncio.to_thread(fake_volumes.volume_size, Path(check_path("path", path)))
 
     async def grow_volume(self, path: str, size_bytes: int, uuid: str = "") -> None:
         check_size("size_bytes", size_bytes)
         self._begin_call("grow_volume", uuid)
+        if is_rbd(path):
+            await self._storage.rbd.grow(path, size_bytes)
+            return
         file = Path(check_path("path", path))
         if uuid and await asyncio.to_thread(fake_volumes.require_size, file) < size_bytes:
             await self.reader_lock.end(uuid, "a disk is being resized")
@@ -66,7 +80,7 @@ class FakeDisks(FakeDomains):
 
     async def remove_volume(self, path: str) -> None:
         self._begin_call("remove_volume")
-        await asyncio.to_thread(remove_volume, Path(check_path("path", path)))
+        await self.storage(check_disk_path("path", path)).remove_volume(path)
 
     async def copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         check_domain(domain, self._networks.names)
@@ -133,13 +147,17 @@ class FakeDisks(FakeDomains):
         if record.disk_bytes < size_bytes:
             await self.reader_lock.end(uuid, "a disk is being resized")
             overlay = msgspec.structs.replace(record.domain.overlay, size_bytes=size_bytes)
-            await asyncio.to_thread(write_placeholder, overlay)
+            if is_rbd(overlay.path):
+                await self._storage.rbd.grow(overlay.path, size_bytes)
+            else:
+                await asyncio.to_thread(write_placeholder, overlay)
             await self._save(msgspec.structs.replace(record, disk_bytes=size_bytes))
 
     async def _copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         record = self._records.get(source)
         if record is None or record.state in ACTIVE_STATES:
             raise cannot_copy_error(source, "does not exist" if record is None else PROBLEM_RUNNING)
+        self._refuse_rbd("copy", (record.domain.overlay.path, domain.overlay.path))
         path = Path(record.domain.overlay.path)
         return await copy_root_disk(path, domain, inspect=is_placeholder, on_progress=on_progress)
 
@@ -149,6 +167,7 @@ class FakeDisks(FakeDomains):
         record = self._records.get(uuid)
         if record is None or record.state in ACTIVE_STATES:
             raise cannot_copy_error(uuid, "does not exist" if record is None else PROBLEM_RUNNING)
+        self._refuse_rbd("export", [record.domain.overlay.path])
         content = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
         if not await on_progress(0, len(content)):
             return None

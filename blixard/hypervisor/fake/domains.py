@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterable
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from blixard.hypervisor.contract.backend import (
     Event,
     HostFacts,
     Observation,
+    Overlay,
 )
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.contract.io_limits import traffic_control_error
@@ -28,14 +29,17 @@ from blixard.hypervisor.fake.console import FakeConsole
 from blixard.hypervisor.fake.display import FakeDisplay
 from blixard.hypervisor.fake.faults import Faults
 from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
+from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
 from blixard.hypervisor.fake.store import DomainRecord, FakeStore
 from blixard.hypervisor.fake.usage import FakeUsage
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
+from blixard.hypervisor.storage.drivers import StorageDrivers
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
@@ -81,6 +85,9 @@ class FakeDomains:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
         self.security_groups = Enforcer()
+        self._storage = StorageDrivers()
+        self.storage = self._storage.driver
+        self.use_rbd_pools = self._storage.rbd.use_pools
         self._networks = replace(networks, cluster=cluster_networks)
         self._snapshot_files = SnapshotFiles(root)
         self._facts = facts
@@ -165,6 +172,23 @@ class FakeDomains:
         error = self.faults.failure(operation, uuid)
         if error is not None:
             raise error
+
+    async def _create_root_disk(self, overlay: Overlay) -> bool:
+        """Create a placeholder file, or a real image in an RBD pool."""
+        if is_rbd(overlay.path):
+            return await self._storage.rbd.create_root_disk(overlay)
+        return await make_placeholder(overlay)
+
+    async def _root_disk_bytes(self, path: str) -> int:
+        if is_rbd(path):
+            return await self._storage.rbd.size(path) or 0
+        return await asyncio.to_thread(placeholder_bytes, Path(path))
+
+    def _refuse_rbd(self, action: str, paths: Iterable[str]) -> None:
+        """Refuse an operation on the content of RBD disks, which a fake guest does not use."""
+        if any(map(is_rbd, paths)):
+            message = f"the fake backend cannot {action} disks in an RBD pool: use libvirt"
+            raise BlixardError(Code.UNSUPPORTED, message)
 
     def _check_name(self, domain: Domain) -> None:
         for other in self._records.values():

@@ -30,7 +30,6 @@ from blixard.hypervisor.contract.migration import (
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.changes import copy_changes
 from blixard.hypervisor.fake.domains import FakeDomains
-from blixard.hypervisor.fake.overlay import make_placeholder
 from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
@@ -38,6 +37,7 @@ from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage,
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.errors import BlixardError, Code
 
 REASON_MIGRATING = "migrating to another host"
@@ -144,10 +144,11 @@ class FakeMigration(FakeDomains):
         await asyncio.to_thread(self._snapshot_files.remove_all, domain.uuid)
         await remove_storage(domain.directory)
         domain = await asyncio.to_thread(incoming_domain, domain)
-        async with prepare_storage(domain, make_placeholder):
+        async with prepare_storage(domain, self._create_root_disk):
             for disk in domain.disks:
-                path = Path(disk.path)
-                await asyncio.to_thread(fake_volumes.create_volume, path, volume_bytes[disk.name])
+                if not is_rbd(path := Path(disk.path)):
+                    size_bytes = volume_bytes[disk.name]
+                    await asyncio.to_thread(fake_volumes.create_volume, path, size_bytes)
 
     async def _send_live(
         self,

@@ -26,6 +26,8 @@ class FakePools(FakeDomains):
         record = self._records.get(move.uuid)
         if record is not None and move.target in record.domain.disk_paths:
             return True
+        if move.may_start:
+            self._refuse_rbd("move", (move.source, move.target))
         if record is not None and move.may_start:
             await self.reader_lock.end(move.uuid, "a disk is moving to another pool")
         if not await copy_idle_disk(move, on_progress):

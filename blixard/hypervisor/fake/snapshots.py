@@ -91,6 +91,7 @@ class FakeSnapshots(FakeDomains):
         record = self._require_record(uuid)
         if name in await asyncio.to_thread(self._snapshot_files.load, uuid):
             return
+        self._refuse_rbd("take a snapshot of", record.domain.disk_paths)
         await self.reader_lock.end(uuid, "a snapshot is being taken")
         overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
         if disk_only:

@@ -13,6 +13,7 @@ from blixard.hypervisor.host.files import (
     translate_os_error,
     write_private,
 )
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.errors import BlixardError, Code
 
 _HEADER_BYTES = 64
@@ -65,7 +66,8 @@ def grow_volume(path: Path, size_bytes: int) -> None:
 def check_volumes(domain: Domain) -> None:
     """Raise FAILED_PRECONDITION if any volume of the domain is missing or damaged."""
     for disk in domain.disks:
-        require_size(Path(disk.path))
+        if not is_rbd(disk.path):
+            require_size(Path(disk.path))
 
 
 def _write(path: Path, size_bytes: int) -> None:

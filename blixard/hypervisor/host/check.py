@@ -11,7 +11,8 @@ from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 
 from blixard.hypervisor.contract.backend import Domain, Nic, Overlay, Seed
-from blixard.hypervisor.host.layout import VmFiles, enclosing_pool
+from blixard.hypervisor.host.layout import VmFiles, is_in_pool
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.errors import invalid
 from blixard.model.syntax.validate import nat_address, vm_name
 from blixard.model.vm import BUILT_IN_NETWORKS, USER_NETWORK, Firmware
@@ -133,7 +134,7 @@ def _check_seed(seed: Seed, directory: PurePosixPath) -> None:
 
 
 def _check_overlay(overlay: Overlay, directory: PurePosixPath) -> None:
-    if enclosing_pool(Path(check_path("overlay.path", overlay.path))) is None:
+    if not is_in_pool(check_disk_path("overlay.path", overlay.path)):
         _check_inside("overlay.path", overlay.path, directory)
     base = check_path("overlay.base_path", overlay.base_path)
     if base.is_relative_to(directory):
@@ -178,7 +179,8 @@ def _check_disks(domain: Domain, directory: PurePosixPath) -> None:
     for index, disk in enumerate(domain.disks):
         if not _NAME.fullmatch(disk.name):
             raise invalid(f"disks.{index}.name", f"{disk.name!r} is not a valid volume name")
-        _check_outside(f"disks.{index}.path", disk.path, directory)
+        if not is_rbd(disk.path):
+            _check_outside(f"disks.{index}.path", disk.path, directory)
     for field in ("name", "path"):
         if len({getattr(disk, field) for disk in domain.disks}) < len(domain.disks):
             raise invalid("disks", f"each disk must have a unique {field}")
@@ -196,6 +198,13 @@ def _check_outside(field: str, path: str, directory: PurePosixPath) -> None:
 def _check_inside(field: str, path: str, directory: PurePosixPath) -> None:
     if check_path(field, path).parent != directory:
         raise invalid(field, f"{path!r} must be directly inside {str(directory)!r}")
+
+
+def check_disk_path(field: str, path: str) -> str:
+    """Return `path`. Raise INVALID_ARGUMENT unless it names an RBD image or passes `check_path`."""
+    if not is_rbd(path):
+        check_path(field, path)
+    return path
 
 
 def check_path(field: str, path: str) -> PurePosixPath:

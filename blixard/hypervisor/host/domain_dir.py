@@ -18,6 +18,7 @@ from blixard.hypervisor.host.files import (
     write_private,
 )
 from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.host.seed import build_seed
 from blixard.model.errors import BlixardError, Code
 
@@ -65,7 +66,8 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if Path(domain.overlay.path).parent != directory:
         await asyncio.to_thread(_prepare_pool, domain)
-    if await make_overlay(domain.overlay):
+    # A new RBD image is not rolled back. The deletion of the VM removes it.
+    if await make_overlay(domain.overlay) and not is_rbd(domain.overlay.path):
         undo.push_async_callback(_unlink, domain.overlay.path)
         undo.push_async_callback(_unlink, str(files.streaming_disk))
         # Check `must_exist` only after `make_overlay` has run. If the check came first, the disk
@@ -82,26 +84,31 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
 def _prepare_pool(domain: Domain) -> None:
     """Prepare for a root disk in a storage pool."""
     disk = Path(domain.overlay.path)
-    # Never create a disk that should exist, not even briefly. An NFS client can have a stale
-    # "not found" in its cache, and the new file would replace the real disk.
-    if domain.overlay.must_exist and not disk.exists():
-        raise BlixardError(Code.UNAVAILABLE, f"the disk {disk} is missing from its pool")
-    make_directory(disk.parent)
+    if not is_rbd(disk):
+        _prepare_pool_directory(disk, must_exist=domain.overlay.must_exist)
     base = Path(domain.overlay.base_path).name
     write_private(VmFiles(Path(domain.directory)).base_note, base.encode())
+
+
+def _prepare_pool_directory(disk: Path, *, must_exist: bool) -> None:
+    # Never create a disk that should exist, not even briefly. An NFS client can have a stale
+    # "not found" in its cache, and the new file would replace the real disk.
+    if must_exist and not disk.exists():
+        raise BlixardError(Code.UNAVAILABLE, f"the disk {disk} is missing from its pool")
+    make_directory(disk.parent)
 
 
 def incoming_domain(domain: Domain) -> Domain:
     """On a migration's target, remove any leftover disks of the incoming domain. This call blocks.
 
     Disks on shared storage are kept, because the migration's source is using them. Raises
-    UNAVAILABLE if such a disk is missing. If the root disk is shared, the returned domain has
+    UNAVAILABLE if such a file is missing. If the root disk is shared, the returned domain has
     `must_exist` set.
     """
     for path in domain.disk_paths:
         if not is_shared(path):
             Path(path).unlink(missing_ok=True)
-        elif not Path(path).exists():
+        elif not (is_rbd(path) or Path(path).exists()):
             raise BlixardError(Code.UNAVAILABLE, f"the disk {path} is missing from its pool")
     return replace(
         domain, overlay=replace(domain.overlay, must_exist=is_shared(domain.overlay.path))

@@ -45,6 +45,8 @@
       nodes/<node>.lock        lets other nodes verify that they see this node's file locks
       images.note              the image directory that the disks of a shared pool refer to
 
+A disk in an RBD pool is not a file; see blixard.hypervisor.host.rbd_names.
+
 """
 
 from __future__ import annotations
@@ -52,6 +54,10 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
+from typing import NamedTuple
+
+from blixard.hypervisor.host import rbd_names
+from blixard.hypervisor.host.rbd_names import RbdName
 
 _OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
 _MERGE_NOTE, _ROLLBACK_NOTE, _SNAPSHOT_NOTE = "merge.note", "rollback.note", "snapshots.note"
@@ -73,10 +79,31 @@ def enclosing_pool(path: Path) -> Path | None:
     return next((parent for parent in path.parents if _POOL_ROOT.fullmatch(parent.name)), None)
 
 
+def is_in_pool(path: Path | str) -> bool:
+    """Return whether a disk is in a storage pool, and not in the data directory."""
+    return rbd_names.is_rbd(path) or enclosing_pool(Path(path)) is not None
+
+
+def volume_uuid(path: str) -> str:
+    """Return the UUID of the volume at a path."""
+    name = rbd_names.parse(path)
+    return Path(path).stem if name is None else name.key
+
+
 def is_shared(path: Path | str) -> bool:
-    """Return whether a file is in a shared pool, so that another host may be using the file."""
+    """Return whether a disk is in a shared pool, so that another host may be using the disk."""
+    return rbd_names.is_rbd(path) or is_shared_file(path)
+
+
+def is_shared_file(path: Path | str) -> bool:
+    """Return whether a path is in a shared directory pool."""
     root = enclosing_pool(Path(path))
     return root is not None and root.name.startswith("blixard-shared-")
+
+
+def draft_path(path: str) -> str:
+    """Return the path under which a root disk is written until it is complete."""
+    return f"{path}.draft"
 
 
 def is_overlay(path: Path) -> bool:
@@ -192,6 +219,10 @@ class Layout:
         """Return the paths of a VM's files."""
         return VmFiles(self.vms / uuid)
 
+    def root_disk(self, uuid: str) -> Path:
+        """Return the path of a VM's root disk."""
+        return self.vm(uuid).disk
+
     def volume(self, uuid: str) -> Path:
         """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
@@ -199,3 +230,18 @@ class Layout:
     def old_disk_directories(self, key: str) -> tuple[Path, Path]:
         """Return the directories for the files and the volumes that a failed-over VM left here."""
         return self.vms / f"old-{key}", self.volumes / f"old-{key}"
+
+
+class RbdLayout(NamedTuple):
+    """The paths of the disks in an RBD pool. No I/O."""
+
+    ceph_pool: str
+    pool_id: str
+
+    def root_disk(self, uuid: str) -> Path:
+        """Return the path of a VM's root disk."""
+        return Path(RbdName(self.ceph_pool, self.pool_id, rbd_names.ROOT_DISK, uuid).path)
+
+    def volume(self, uuid: str) -> Path:
+        """Return the path of a volume."""
+        return Path(RbdName(self.ceph_pool, self.pool_id, rbd_names.VOLUME, uuid).path)

@@ -12,6 +12,8 @@ from blixard.hypervisor.libvirt.adoption_calls import AdoptionCalls
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
 from blixard.hypervisor.libvirt.checkpoints.clones import DiskCloner
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.checkpoints.rbd_checkpoints import RbdCheckpoints
+from blixard.hypervisor.libvirt.checkpoints.rbd_clones import RbdCloner
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.main import CALL_TIMEOUT_SECONDS, Connection
@@ -85,6 +87,8 @@ class LibvirtBackend:
             timeout_seconds=call_timeout_seconds,
             directory=directory,
         )
+        self.storage = client.storage.driver
+        self.use_rbd_pools = client.storage.rbd.use_pools
         self._agents = LibvirtAgents(
             uri, owner, timeout_seconds=call_timeout_seconds, check=client.fenced.check
         )
@@ -94,7 +98,9 @@ class LibvirtBackend:
         self.reader_lock = self.jobs.reader_lock
         shared = (self.jobs, client.guest_pool, client.serial, owner)
         exports = CheckpointExports(
-            *shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory)
+            *shared,
+            lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory),
+            RbdCheckpoints(client.storage.rbd),
         )
         domain = DomainCalls(
             client, self._monitor, self.jobs, exports, self._listeners, accelerator, networks
@@ -104,10 +110,11 @@ class LibvirtBackend:
         self._bind_host(HostCalls(client, accelerator, networks), AdoptionCalls(client))
         self._bind_guest_access(ConsoleCalls(client), self._agents)
         self._bind_disks(
-            DiskCalls(client, exports), CopyCalls(client, DiskCloner(*shared), networks)
+            DiskCalls(client, exports),
+            CopyCalls(client, DiskCloner(*shared), RbdCloner(client, exports), networks),
         )
         self._bind_snapshots(SnapshotCalls(client, self.jobs, exports, networks))
-        self._bind_checkpoints(CheckpointCalls(exports))
+        self._bind_checkpoints(CheckpointCalls(exports, client.storage))
         self._bind_streaming(StreamingCalls(client, self.jobs))
         self._bind_pools(PoolCalls(client, exports))
         self._bind_changes(ChangesCalls(client, exports, directory))

@@ -11,6 +11,7 @@ from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.hypervisor.libvirt.connection.main import Connection
 from blixard.hypervisor.libvirt.domain.lifecycle import DomainAction
+from blixard.hypervisor.storage.drivers import StorageDrivers
 
 GUEST_CALLS_MAX = 8
 """Maximum concurrent calls that may wait for QEMU.
@@ -55,6 +56,7 @@ class LibvirtClient:
         self.timeout_seconds = timeout_seconds
         self.save_directory = directory / "qemu/save"
         self.tpm_state_directory = directory / "swtpm"
+        self.storage = StorageDrivers()
         self.fenced = FencedGuests()
         self.serial = KeyedQueue(self.fenced.check)
         pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)

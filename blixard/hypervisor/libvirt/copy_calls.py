@@ -15,7 +15,9 @@ from blixard.hypervisor.disks.copy import copy_root_disk
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.hypervisor.disks.overlay import inspect_overlay, read_header
 from blixard.hypervisor.host.check import check_domain, check_uuid
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.clones import DiskCloner
+from blixard.hypervisor.libvirt.checkpoints.rbd_clones import RbdCloner
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import names
 from blixard.hypervisor.networks.table import NetworkTable
@@ -29,11 +31,14 @@ class CopyCalls:
 
     client: LibvirtClient
     clones: DiskCloner
+    rbd_clones: RbdCloner
     networks: NetworkTable
 
     async def copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         check_domain(domain, self.networks.names)
-        check_uuid(source)
+        if await self.rbd_clones.is_needed(domain, CloneSource(uuid=check_uuid(source))):
+            await self._root_disk(source)  # refuses an active source
+            return await self.rbd_clones.clone(domain, CloneSource(uuid=source), on_progress)
         return await self.client.serial.run(source, self._copy_disk(domain, source, on_progress))
 
     async def clone_disks(
@@ -41,6 +46,8 @@ class CopyCalls:
     ) -> bool:
         check_domain(domain, self.networks.names)
         check_clone_source(clone_source)
+        if await self.rbd_clones.is_needed(domain, clone_source):
+            return await self.rbd_clones.clone(domain, clone_source, on_progress)
         return await self.clones.clone(domain, clone_source, on_progress)
 
     async def export_disk(
@@ -60,6 +67,8 @@ class CopyCalls:
 
     async def _export_disk(self, uuid: str, fd: int, on_progress: ProgressCallback) -> bool:
         path = await self._root_disk(uuid)
+        if is_rbd(path):
+            return await self.client.storage.rbd.export(str(path), fd, on_progress)
         header = await asyncio.to_thread(read_header, path)
         if header is None:
             raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to export, {path}, is missing")

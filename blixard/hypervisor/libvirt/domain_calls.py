@@ -11,12 +11,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
-from blixard.hypervisor.disks.overlay import ensure_overlay
 from blixard.hypervisor.host import image_socket
 from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
-from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.host.layout import VmFiles, is_shared_file
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
@@ -27,6 +27,7 @@ from blixard.hypervisor.libvirt.migration import snapshots
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
+from blixard.hypervisor.libvirt.xml.rbd import with_connections
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -60,14 +61,14 @@ class DomainCalls:
         files = VmFiles(Path(domain.directory))
         source_xml = source_xml or await asyncio.to_thread(snapshots.noted_definition, files)
         await self.exports.before_volume_change(domain, running=False)
-        async with prepare_storage(domain, ensure_overlay):
+        async with prepare_storage(domain, self.client.storage.create_root_disk):
             await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
             cache = await _cache_mode(domain)
             xml = domain_xml(domain, self.accelerator, cache, self.client.owner, self.networks)
             define = partial(
                 domains.define,
                 domain=domain,
-                xml=xml,
+                xml=with_connections(xml, self.client.storage.rbd.connection),
                 owner=self.client.owner,
                 network=self.networks.nat_name,
                 source_xml=source_xml,
@@ -85,6 +86,7 @@ class DomainCalls:
             owner=self.client.owner,
             networks=self.networks,
             cache=await _cache_mode(domain),
+            find_connection=self.client.storage.rbd.connection,
         )
 
         async def update_locked() -> None:
@@ -139,7 +141,7 @@ class DomainCalls:
 async def _cache_mode(domain: Domain) -> CacheMode:
     """Choose the cache mode: O_DIRECT if the overlay, base image and volumes all support it."""
     direct = await asyncio.to_thread(_can_use_direct_io, domain)
-    if not direct and any(map(is_shared, domain.disk_paths)):
+    if not direct and any(map(is_shared_file, domain.disk_paths)):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             "a VM on a shared pool needs O_DIRECT for its image and for all of its disks: keep "
@@ -149,9 +151,11 @@ async def _cache_mode(domain: Domain) -> CacheMode:
 
 
 def _can_use_direct_io(domain: Domain) -> bool:
-    volumes = [Path(disk.path) for disk in domain.disks]
+    volumes = [Path(disk.path) for disk in domain.disks if not is_rbd(disk.path)]
     # A missing file is reported when it is used.
     existing = [path for path in volumes if path.exists()]
+    if is_rbd(domain.overlay.path):
+        return supports_direct_io(*existing)
     overlay, base = Path(domain.overlay.path), Path(domain.overlay.base_path)
     if not domain.overlay.is_streamed:
         return supports_direct_io(overlay, base, *existing)

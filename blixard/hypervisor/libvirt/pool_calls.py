@@ -9,20 +9,21 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from blixard.hypervisor.contract.backend import ProgressCallback
+from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.disks.clone import allocated_bytes, check_free_space
-from blixard.hypervisor.disks.move import copy_idle_disk
 from blixard.hypervisor.disks.overlay import create_overlay, read_header
 from blixard.hypervisor.disks.snapshot_copy import copy_snapshots
 from blixard.hypervisor.disks.volume_files import create_volume
-from blixard.hypervisor.host.check import check_path, check_uuid
+from blixard.hypervisor.host.check import check_disk_path, check_path, check_uuid
 from blixard.hypervisor.host.files import file_errors, make_directory
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import block_copy
+from blixard.hypervisor.storage.copying import base_bytes
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -40,11 +41,11 @@ class PoolCalls:
     exports: CheckpointExports
 
     async def move_disk(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
-        check_path("source", move.source)
-        check_path("target", move.target)
+        check_disk_path("source", move.source)
+        check_disk_path("target", move.target)
         if not move.uuid:
             await self.exports.before_writing(move.source)
-            return await copy_idle_disk(move, on_progress)
+            return await self.client.storage.move_idle_disk(move, on_progress)
         work = self._move_disk(move, on_progress)
         with file_errors(f"moving {move.source}"):
             return await self.client.serial.run(check_uuid(move.uuid), work, cancellable=True)
@@ -64,10 +65,14 @@ class PoolCalls:
             await self.exports.before_disk_change(move.uuid, _REASON)
             if not state.is_open:
                 await self.exports.release_files(move.uuid, _REASON)
-                return await copy_idle_disk(move, on_progress)
-            if not await _create_target(move, on_progress):
+                return await self.client.storage.move_idle_disk(move, on_progress)
+            if not await self._create_target(move, on_progress):
                 return False
-            await self._call(move, partial(block_copy.start, activate=activate_disks))
+            if move.overlay is not None and not (state.has_base or is_rbd(move.target)):
+                await self._hide_base(move.overlay)
+            find_connection = self.client.storage.rbd.connection
+            start = partial(block_copy.start, activate=activate_disks)
+            await self._call(move, partial(start, find_connection=find_connection))
             state = await self._call(move, block_copy.inspect)
         is_cancelled = False
         while state.progress is not None:
@@ -86,12 +91,34 @@ class PoolCalls:
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         return state.has_pivoted
 
+    async def _create_target(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
+        storage = self.client.storage
+        if not (is_rbd(move.source) or is_rbd(move.target)):
+            return await _create_target_file(move, on_progress)
+        size_bytes = await storage.prepare_move(move)
+        if move.overlay is None or is_rbd(move.target):
+            await storage.driver(move.target).create_volume(move.target, size_bytes)
+        else:
+            await create_overlay(move.overlay, size_bytes)
+        return True
+
+    async def _hide_base(self, overlay: Overlay) -> None:
+        """Fill the range of a new overlay's base image with zeros.
+
+        QEMU opens the target of a full copy without its base image, and may skip what already reads
+        as zeros. After the guest's next start, the image's data would appear in those places.
+        """
+        driver, covered_bytes = self.client.storage.directory, await base_bytes(overlay)
+        size_bytes = await driver.size(overlay.path) or overlay.size_bytes
+        async with driver.open_writer(overlay.path, size_bytes, overlay) as writer:
+            await writer.zero(0, covered_bytes)
+
     async def _call(self, move: DiskMove, step: Callable[..., T]) -> T:
         call = partial(step, move=move, owner=self.client.owner)
         return await self.client.guest_pool.call(f"move a disk of domain {move.uuid}", call)
 
 
-async def _create_target(move: DiskMove, on_progress: ProgressCallback) -> bool:
+async def _create_target_file(move: DiskMove, on_progress: ProgressCallback) -> bool:
     """Create the file for the block copy, with the disk's snapshots. Return False if cancelled."""
     source, target = Path(move.source), Path(move.target)
 

@@ -33,7 +33,11 @@ class PowerCalls:
 
     async def start(self, uuid: str) -> None:
         boot = partial(
-            domains.start, uuid=check_uuid(uuid), owner=self.client.owner, networks=self.networks
+            domains.start,
+            uuid=check_uuid(uuid),
+            owner=self.client.owner,
+            networks=self.networks,
+            find_connection=self.client.storage.rbd.connection,
         )
 
         async def start_locked() -> None:

@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -32,6 +31,7 @@ from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.verifying import DamageAssessor
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
+from blixard.hypervisor.host.layout import volume_uuid
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.errors import BlixardError, Code
@@ -335,7 +335,7 @@ class _BackupJob:
     async def _read_checkpoint(self, export: CheckpointExport) -> _CheckpointState | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
-        volume_readers = {Path(path).stem: reader for path, reader in export.volumes.items()}
+        volume_readers = {volume_uuid(path): reader for path, reader in export.volumes.items()}
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in volume_readers}
         readers = {_ROOT_DISK: export.root} | {uuid: volume_readers[uuid] for uuid in volumes}

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from blixard.aiokit.abandonable import run_abandonable
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.mounts import mount_ids, read_mount
@@ -159,6 +160,12 @@ class PoolAccess:
                 if now is None or (now.node, now.location) != (self._node, disk.location):
                     message = f"{disk.description} has changed its node or its pool"
                     raise BlixardError(Code.CONFLICT, message)
+
+    def find_connection(self, pool_id: str) -> CephConnection | None:
+        """Return the connection to an RBD pool, for `Backend.use_rbd_pools`."""
+        records = self._state().pools.values()
+        pool = next((pool for pool in records if pool.id == pool_id and pool.spec.is_rbd), None)
+        return None if pool is None else self.ceph.connection(pool)
 
     def id_of(self, name: str) -> str:
         """Return a pool's ID; '' for the data directory or an unknown pool."""

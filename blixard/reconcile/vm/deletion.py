@@ -10,6 +10,7 @@ from blixard.hypervisor.contract.backend import Observation
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import RemoveVm
 from blixard.model.replicated.deleted_vms import RetainVm, purge_command
@@ -17,7 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.migration_files import keep_replica, restore_source
-from blixard.reconcile.vm.pool_files import remove_vm
+from blixard.reconcile.vm.pool_files import disk_exists, remove_vm
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.replication import unverified
 from blixard.state.pools.disks import disks_of, root_disk
@@ -52,8 +53,7 @@ async def _has_root_disk(ports: ReconcilePorts, vm: VmRecord, observed: Observat
     if observed is not None or vm.report.state not in {VmState.CREATING, VmState.FAILED}:
         return True
     await ports.pools.require([root_disk(vm)])
-    with file_errors("looking for the root disk"):
-        return await in_thread(ports.pools.paths.files(vm).disk.exists)
+    return await disk_exists(ports, root_disk(vm))
 
 
 async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observation | None) -> int:
@@ -79,7 +79,10 @@ async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observati
     await backend.undefine_keeping_files(vm.uuid, str(files.directory))
     with file_errors("measuring the VM's files"):
         await in_thread(partial(unverified.remove, files))
-        return await in_thread(partial(_used_bytes, files))
+        size_bytes = await in_thread(partial(_used_bytes, files))
+    if is_rbd(files.disk):
+        size_bytes += await backend.storage(str(files.disk)).used_bytes(str(files.disk))
+    return size_bytes
 
 
 def _used_bytes(files: VmFiles) -> int:

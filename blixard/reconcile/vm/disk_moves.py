@@ -14,13 +14,12 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.pools import DiskMove
-from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
-from blixard.reconcile.vm.pool_files import relocate_snapshots, remove_copy
+from blixard.reconcile.vm.pool_files import disk_exists, relocate_snapshots, remove_copy
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.disk_moves import move_blocker
@@ -106,7 +105,7 @@ class DiskMover:
                 return True
             # Remove the obsolete copy only if the disk's current file exists. After a restore of an
             # old cluster state, the copy that is recorded as obsolete can be the disk's only file.
-            if not await in_thread(ports.pools.paths.disk(disk).exists):
+            if not await disk_exists(ports, disk):
                 return False
             await remove_copy(ports, disk, pool)
         await ports.propose(ForgetObsoleteDisk(disk=disk.ref, turn=disk.location.turn))
@@ -142,11 +141,9 @@ class DiskMover:
             self.note = "the move is waiting until the snapshots are restored after a migration"
             return False
         path = ports.pools.paths.disk(disk, target)
-        with file_errors(f"examining {path}"):
-            is_taken = await in_thread(path.exists)
         # Do not overwrite a file that the state does not list, because that file may be the only
         # copy of a disk.
-        if is_taken:
+        if await disk_exists(ports, disk, target):
             self.note = f"the move is waiting because {path} exists: move that file away"
             _log.warning(self.note)
             return False

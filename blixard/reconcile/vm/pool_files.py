@@ -1,4 +1,4 @@
-"""Measures and deletes the files of disks in storage pools."""
+"""Measures and deletes disks in storage pools."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Observation
-from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import StoredDisk, disks_of, has_shared_disk, root_disk
 
 
@@ -28,10 +28,18 @@ async def with_disk_size(
         return observed
     with suppress(BlixardError):
         await ports.pools.require([root_disk(vm)])
-        read = partial(read_header, ports.pools.paths.files(vm).disk)
-        if (header := await ports.pools.call(pool, f"size {vm.uuid}", read)) is not None:
-            return replace(observed, disk_bytes=header.size_bytes)
+        path, run = (
+            str(ports.pools.paths.files(vm).disk),
+            partial(ports.pools.call, pool, f"size {vm.uuid}"),
+        )
+        return replace(observed, disk_bytes=await ports.backend.storage(path).last_size(path, run))
     return observed
+
+
+async def disk_exists(ports: ReconcilePorts, disk: StoredDisk, pool: str | None = None) -> bool:
+    """Return whether a disk exists in its own pool, or in `pool`. That pool must be available."""
+    path = str(ports.pools.paths.disk(disk, pool))
+    return await ports.backend.storage(path).exists(path)
 
 
 async def relocate_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -48,12 +56,24 @@ async def relocate_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def remove_copy(ports: ReconcilePorts, disk: StoredDisk, pool: str) -> None:
-    """Delete a disk's file in a pool or in the data directory. The pool must be available."""
-    path = ports.pools.paths.disk(disk, pool)
+    """Delete a disk's copy in a pool or in the data directory. The pool must be available."""
+    path = str(ports.pools.paths.disk(disk, pool))
     if pool and not disk.ref.volume:
-        await remove_storage(str(path.parent))
+        driver = ports.backend.storage(path)
+        await driver.remove_root_disk(path)
+        await driver.remove_unused_bases(path, _images_to_keep(ports.state(), pool, disk))
     else:
-        await ports.backend.remove_volume(str(path))
+        await ports.backend.remove_volume(path)
+
+
+def _images_to_keep(state: ClusterState, pool: str, removed: StoredDisk) -> set[str]:
+    """Return the images of the other VMs in a pool, whose root disks may not exist yet."""
+    return {
+        vm.image_sha256
+        for vm in state.vms.values()
+        if vm.location.pool == pool and vm.uuid != removed.ref.uuid and not vm.deleting
+        if not vm.location.turn  # A root disk that has moved is complete without the image.
+    }
 
 
 async def remove_disk(ports: ReconcilePorts, disk: StoredDisk) -> None:

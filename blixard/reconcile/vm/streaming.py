@@ -24,6 +24,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes
 from blixard.state.images.witnesses import is_confirmed
+from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import root_disk
 
 _log = structlog.get_logger(__name__)
@@ -64,6 +65,8 @@ async def uses_streaming(
     which is slow for a large disk and would drop its snapshots and dirty bitmaps.
     """
     if observed is not None and not observed.streaming:
+        return False
+    if not capabilities_of(ports.state(), record.location.pool).image_streaming:
         return False
     files = ports.pools.paths.files(record)
     if await in_thread(files.streaming_disk.exists):

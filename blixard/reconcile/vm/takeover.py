@@ -1,11 +1,10 @@
 """Copies a VM's host-local files to its shared pool, so that the VM can fail over.
 
-A shared pool is a storage pool that several hosts have mounted, for example over NFS.
+A shared pool is a storage pool that several hosts can use, for example over NFS or in Ceph.
 
 libvirt keeps the UEFI variables, the TPM state and the metadata of snapshots on the VM's host. The
-VM's node copies these files to the root disk's directory after each change. The file names of the
-copies contain the epoch of the run permit, so after a failover the VM's previous node cannot
-overwrite the new node's copies.
+VM's node saves these files with the root disk after each change. Each copy is named by the epoch of
+the run permit, so after a failover the VM's previous node cannot overwrite the new node's copies.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
@@ -14,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from functools import partial
-from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 from msgspec import UNSET
@@ -29,7 +28,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.desired import desired_domain
-from blixard.state.pools.disks import disks_of, is_shared
+from blixard.state.pools.disks import disks_of, is_shared, root_disk
 
 _BOOT, _SNAPSHOTS = "boot", "snapshots"
 _Boot = tuple[bytes, bytes]
@@ -38,13 +37,21 @@ _Snapshots = tuple[bytes, dict[str, bytes]]
 """The backend's metadata, and the `VmFiles.snapshot_state` of each snapshot that has one."""
 
 
+class _Copy(NamedTuple):
+    """Identifies one copy. `disk` is the path of the root disk."""
+
+    disk: str
+    kind: str
+    epoch: int
+
+
 class FailoverFiles:
     """Writes the copies, and remembers which of them are current."""
 
     def __init__(self, ports: ReconcilePorts) -> None:
         self._ports = ports
-        self._saved: dict[Path, object] = {}
-        self._earlier: dict[Path, object] = {}
+        self._saved: dict[_Copy, object] = {}
+        self._earlier: dict[_Copy, object] = {}
 
     async def save_all(self, pool: str) -> list[str]:
         """Update the copies of this node's VMs in a pool, and return the errors."""
@@ -63,40 +70,34 @@ class FailoverFiles:
         ports, files = self._ports, self._ports.files(vm.uuid)
         if not is_shared(ports.state(), pool):
             return
-        directory = ports.pools.paths.layout(pool).vm(vm.uuid).directory
+        disk = str(ports.pools.paths.disk(root_disk(vm), pool))
         # The periodic save skips a paused guest. Such a guest changes nothing, and after a live
         # migration its files are outdated until the guest resumes.
         is_paused = is_periodic and vm.report.state is VmState.PAUSED
-        if (vm.spec.firmware is Firmware.UEFI or vm.spec.tpm) and not is_paused:
+        if _has_boot_state(vm) and not is_paused:
             variables_file = files.uefi_variables(secure_boot=vm.spec.secure_boot)
             variables = await in_thread(partial(nvram_tpm.read, variables_file))
             tpm = await in_thread(partial(nvram_tpm.read, files.tpm_state))
             if vm.spec.tpm and not tpm:
                 tpm = await ports.backend.read_tpm_state(vm.uuid)
             content = msgspec.msgpack.encode((variables, tpm))
-            path = directory / f"{_BOOT}-{vm.permit_epoch}.state"
+            copy = _Copy(disk, _BOOT, vm.permit_epoch)
             digest = hashlib.sha256(content).digest()
-            if (variables or tpm) and self._earlier.get(path) != digest:
-                await self._write(pool, path, content)
-            self._saved[path] = digest
+            if (variables or tpm) and self._earlier.get(copy) != digest:
+                await self._write(pool, copy, content)
+            self._saved[copy] = digest
         if vm.kept_snapshots:
-            path = directory / f"{_SNAPSHOTS}-{vm.permit_epoch}.state"
-            if self._earlier.get(path) != vm.kept_snapshots:
+            copy = _Copy(disk, _SNAPSHOTS, vm.permit_epoch)
+            if self._earlier.get(copy) != vm.kept_snapshots:
                 metadata = await ports.backend.export_snapshots(vm.uuid)
                 states = await in_thread(partial(_read_snapshot_states, vm, files))
-                await self._write(pool, path, msgspec.msgpack.encode((metadata, states)))
-            self._saved[path] = vm.kept_snapshots
+                await self._write(pool, copy, msgspec.msgpack.encode((metadata, states)))
+            self._saved[copy] = vm.kept_snapshots
 
-    async def _write(self, pool: str, path: Path, content: bytes) -> None:
-        def write() -> None:
-            make_directory(path.parent)
-            write_private(path, content)
-            kind = path.name.partition("-")[0]
-            for older in _copies(path.parent, kind):
-                if _epoch(older) < _epoch(path):
-                    older.unlink(missing_ok=True)
-
-        await self._ports.pools.call(self._ports.state().pools[pool], str(path), write)
+    async def _write(self, pool: str, copy: _Copy, content: bytes) -> None:
+        ports = self._ports
+        run = partial(ports.pools.call, ports.state().pools[pool], str(copy))
+        await ports.backend.storage(copy.disk).save_state(*copy, content, run)
 
 
 async def take_over(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -106,18 +107,22 @@ async def take_over(ports: ReconcilePorts, vm: VmRecord) -> None:
     """
     await ports.pools.require_own(disks_of(ports.state(), vm))
     paths, files = ports.pools.paths, ports.files(vm.uuid)
-    directory = paths.files(vm).disk.parent
+    for path in map(str, paths.disks(vm).values()):
+        if not await ports.backend.storage(path).exists(path):
+            raise BlixardError(Code.UNAVAILABLE, f"the disk {path} is missing from its pool")
+    disk = str(paths.files(vm).disk)
+    load = partial(ports.backend.storage(disk).load_state, disk)
     with file_errors("taking over the shared disks"):
-        for path in paths.disks(vm).values():
-            if not await in_thread(path.exists):
-                raise BlixardError(Code.UNAVAILABLE, f"the disk {path} is missing from its pool")
-        if boot := await in_thread(partial(_read_newest, directory, _BOOT)):
+        if _has_boot_state(vm) and (boot := await load(_BOOT)):
             variables, tpm = msgspec.msgpack.decode(boot, type=_Boot)
             state = BootState(variables=variables, tpm=tpm)
             await in_thread(partial(nvram_tpm.write, files, state, secure_boot=vm.spec.secure_boot))
-        saved = await in_thread(partial(_read_newest, directory, _SNAPSHOTS))
-        if saved and vm.kept_snapshots:
+        if vm.kept_snapshots and (saved := await load(_SNAPSHOTS)):
             await _import_snapshots(ports, vm, msgspec.msgpack.decode(saved, type=_Snapshots))
+
+
+def _has_boot_state(vm: VmRecord) -> bool:
+    return vm.spec.firmware is Firmware.UEFI or vm.spec.tpm
 
 
 async def _import_snapshots(ports: ReconcilePorts, vm: VmRecord, saved: _Snapshots) -> None:
@@ -141,17 +146,3 @@ async def _ignore_progress(transfer: object) -> None:
 def _read_snapshot_states(vm: VmRecord, files: VmFiles) -> dict[str, bytes]:
     paths = {snapshot.name: files.snapshot_state(snapshot.name) for snapshot in vm.kept_snapshots}
     return {name: content for name, path in paths.items() if (content := nvram_tpm.read(path))}
-
-
-def _read_newest(directory: Path, kind: str) -> bytes:
-    newest = max(_copies(directory, kind), key=_epoch, default=None)
-    return b"" if newest is None else newest.read_bytes()
-
-
-def _copies(directory: Path, kind: str) -> list[Path]:
-    return [path for path in directory.glob(f"{kind}-*.state") if _epoch(path) >= 0]
-
-
-def _epoch(path: Path) -> int:
-    number = path.stem.partition("-")[2]
-    return int(number) if number.isdecimal() else -1

@@ -22,10 +22,12 @@ from blixard.model.replicated.snapshots import (
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.pools.capabilities import memory_snapshot_blocker, pool_that_drops_snapshots
 from blixard.state.pools.disks import disks_of
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import generation_id, permits
 from blixard.state.vm.clones import (
+    OFF_STATES,
     check_not_being_copied,
     check_not_being_read,
     saved_memory_blocker,
@@ -59,6 +61,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     check_not_being_copied(state, vm)
     if command.level < c.SNAPSHOT_DISKS_LEVEL:
         _check_no_pending_move(state, vm)
+    _check_drivers(state, vm, disk_only=body.disk_only is True)
     if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     if vm.spec.tpm and command.level < c.SNAPSHOT_MIGRATION_LEVEL:
@@ -93,6 +96,22 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
         new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
     vm = _with_scopes(vm, {body.name: SnapshotScope(disk_only=body.disk_only is True)})
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
+
+
+def _check_drivers(state: ClusterState, vm: VmRecord, *, disk_only: bool) -> None:
+    """Refuse a snapshot that the storage driver of one of the VM's disks cannot keep."""
+    for disk in disks_of(state, vm):
+        if pool := pool_that_drops_snapshots(state, disk):
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"{disk.description} is moving, and snapshots cannot move into or out of pool "
+                f"{pool}: wait until the move has ended",
+                field="name",
+            )
+    # The snapshot is taken after any pending power request has been carried out.
+    is_off = vm.state in OFF_STATES if vm.settled else vm.power is Power.STOPPED
+    if not (disk_only or is_off) and (reason := memory_snapshot_blocker(state, vm)):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="disk_only")
 
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> RuleResult:

@@ -227,6 +227,7 @@ class Host:
         self.backend = FakeBackend(self.root / "fake", faults=self.faults)
         await self.backend.open()
         pools = PoolAccess(self.name, self.layout, lambda: self.log.state, self.read_index, SECRETS)
+        self.backend.use_rbd_pools(pools.find_connection)
         ports = ReconcilePorts(
             node=self.name,
             state=lambda: self.log.state,

@@ -36,7 +36,7 @@ from blixard.hypervisor.contract.freeze_backoff import (
 from blixard.hypervisor.disks.clone import missing_snapshot_error
 from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
 from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
-from blixard.hypervisor.libvirt.checkpoints import pull_job
+from blixard.hypervisor.libvirt.checkpoints import pull_job, rbd_checkpoints
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
     DomainDisks,
     power_changed_error,
@@ -55,6 +55,7 @@ from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.guest.agent import REPLY_TIMEOUT_SECONDS
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import agent_state
+from blixard.hypervisor.libvirt.xml.rbd import rbd_sources, source_path
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -134,6 +135,12 @@ def is_active(connect: Any, /, *, uuid: str, owner: str) -> bool:
     return domain is not None and bool(domain.isActive())
 
 
+def has_rbd_disk(connect: Any, /, *, uuid: str, owner: str) -> bool:
+    """Return whether the domain exists and has a disk in an RBD pool."""
+    domain = find_managed(connect, uuid, owner)
+    return domain is not None and bool(rbd_sources(from_xml(domain.XMLDesc())))
+
+
 def begin(
     connect: Any, /, *, uuid: str, owner: str, domain_id: int, files: Mapping[str, str]
 ) -> FreezeResult:
@@ -159,19 +166,22 @@ def take_checkpoint(
     incremental: Collection[str],
     quiesce: bool,
 ) -> FreezeResult:
-    """Take a checkpoint of a running guest, and export its disks over NBD.
+    """Take a checkpoint of a running guest, and export its disk files over NBD.
 
     The guest is thawed and errors are raised as in `begin`.
     """
     domain = _require_running(connect, paths.uuid, owner, paths.domain_id)
-    actions = pull_job.transaction_actions(domain_disks, name, since, incremental)
+    actions = [
+        *pull_job.transaction_actions(domain_disks.files, name, since, incremental),
+        *rbd_checkpoints.transaction_actions(domain_disks, name),
+    ]
     try:
         _write_cleanup_flags(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
-        pull_job.prepare(domain, domain_disks, paths)
+        pull_job.prepare(domain, domain_disks.files, paths)
         freeze_result = while_frozen(
             domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
         )
-        pull_job.export_disks(domain, domain_disks, incremental)
+        pull_job.export_disks(domain, domain_disks.files, incremental)
     except libvirt.libvirtError as error:
         if domain.isActive():
             raise
@@ -323,7 +333,7 @@ def _writable_disks(root: Element, path_prefix: str = "") -> dict[str, str]:
     for disk in root.iterfind(f"{path_prefix}devices/disk"):
         source = disk.find("source")
         if source is not None and disk.find("readonly") is None:
-            targets[source.get("file", "")] = target(disk)
+            targets[source_path(source)] = target(disk)
     return targets
 
 

@@ -8,7 +8,7 @@ renaming the domain.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 from xml.etree.ElementTree import Element
@@ -17,12 +17,14 @@ import libvirt
 import libvirt_qemu
 
 from blixard.hypervisor.disks.bitmap_files import BitmapSelector, list_bitmaps
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.connection.errors import is_no_snapshot
 from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.xml.disks import is_volume, target
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory, parse_xml
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.model.errors import BlixardError, Code
 
 
@@ -56,6 +58,16 @@ class DomainDisks(NamedTuple):
     directory: Path
 
     @property
+    def paths(self) -> list[str]:
+        """The paths of the disks."""
+        return [disk.path for disk in self.disks]
+
+    @property
+    def files(self) -> DomainDisks:
+        """The same domain without its RBD disks, which cannot store bitmaps."""
+        return self._replace(disks=tuple(disk for disk in self.disks if not is_rbd(disk.path)))
+
+    @property
     def writable(self) -> list[ObservedDisk]:
         """The disks that the guest can write."""
         return [disk for disk in self.disks if not disk.read_only]
@@ -81,8 +93,11 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
             raise power_changed_error(uuid) from error
         nodes = {node["node-name"]: node for node in block_nodes}
     disks = []
-    for name, path, node, read_only in _disks(root):
-        if domain_id is None:
+    for name, source, read_only in _disks(root):
+        path, node = source_path(source), top_node_name(source, nodes)
+        if is_rbd(path):
+            size, bitmaps = nodes[node]["image"]["virtual-size"] if nodes else 0, {}
+        elif domain_id is None:
             size, bitmaps = 0, {} if read_only else list_bitmaps(Path(path))
         else:
             size = nodes[node]["image"]["virtual-size"]
@@ -125,7 +140,7 @@ def files_in_snapshot(connect: Any, /, *, uuid: str, owner: str, snapshot: str) 
     return (
         []
         if domain is None
-        else [path for _, path, _, read_only in _disks(domain) if not read_only]
+        else [source_path(source) for _, source, read_only in _disks(domain) if not read_only]
     )
 
 
@@ -146,6 +161,14 @@ def block_node_name(source: Element) -> str:
     return f"libvirt-{source.get('index')}-format"
 
 
+def top_node_name(source: Element, node_names: Collection[str]) -> str:
+    """Like `block_node_name`, for any disk. Newer versions of libvirt add no node for raw."""
+    name = block_node_name(source)
+    if is_rbd(source_path(source)) and name not in node_names:
+        return f"libvirt-{source.get('index')}-storage"
+    return name
+
+
 def power_changed_error(uuid: str) -> BlixardError:
     """Return the error for a domain that started or stopped after it was inspected."""
     return BlixardError(
@@ -157,11 +180,11 @@ def _is_consistent(bitmap: Mapping[str, object]) -> bool:
     return bool(bitmap["recording"] and bitmap["persistent"] and not bitmap.get("inconsistent"))
 
 
-def _disks(root: Element) -> list[tuple[str, str, str, bool]]:
+def _disks(root: Element) -> list[tuple[str, Element, bool]]:
     disks = []
     for disk in root.iterfind("devices/disk"):
         source = disk.find("source")
         if source is not None and (is_volume(disk) or target(disk) == ROOT_DISK):
             read_only = disk.find("readonly") is not None
-            disks.append((target(disk), source.get("file", ""), block_node_name(source), read_only))
+            disks.append((target(disk), source, read_only))
     return disks

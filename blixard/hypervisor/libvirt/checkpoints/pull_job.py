@@ -27,7 +27,7 @@ from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
     block_node_name,
     qmp_command,
 )
-from blixard.hypervisor.libvirt.xml.domain import parse_xml
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, parse_xml
 from blixard.model.errors import BlixardError, Code
 
 CHANGES_BITMAP = "changes"
@@ -163,8 +163,8 @@ def export_disks(domain: Any, domain_disks: DomainDisks, incremental: Collection
         export(
             disk.name, disk.node if disk.read_only else _scratch_node_name(disk), bitmaps=bitmaps
         )
-    if (root := domain_disks.disks[0]).name not in incremental:
-        export(OVERLAY_EXPORT, root.node, allocation_depth=True)
+        if disk.name == ROOT_DISK and disk.name not in incremental:
+            export(OVERLAY_EXPORT, disk.node, allocation_depth=True)
 
 
 def tear_down(domain: Any, paths: JobPaths) -> None:

@@ -1,8 +1,8 @@
 """Implements checkpoint read sessions for libvirt.
 
-A checkpoint is a dirty bitmap in each of a domain's disks. A *chain* is the series of checkpoints
-of one consumer (backup or replication). A read session exports the disks over NBD as they were at a
-checkpoint. See docs/development/decisions/062-checkpoints.md.
+A checkpoint is a dirty bitmap in each of a domain's disk files, and a snapshot of each RBD disk. A
+*chain* is the series of checkpoints of one consumer (backup or replication). A read session exports
+the disks over NBD as they were at a checkpoint. See docs/development/decisions/062-checkpoints.md.
 """
 
 from __future__ import annotations
@@ -12,13 +12,15 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
+from typing import NamedTuple
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.checkpoints import CheckpointExport
+from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
 from blixard.hypervisor.contract.freeze_backoff import FreezeBackoff
 from blixard.hypervisor.disks import bitmap_files, nbd, qemu_nbd
 from blixard.hypervisor.disks.bitmap_files import BitmapSelector
@@ -30,6 +32,7 @@ from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.layout import is_overlay
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, pull_job
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
@@ -38,12 +41,23 @@ from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
     find_unchanged_files,
 )
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
+from blixard.hypervisor.libvirt.checkpoints.rbd_checkpoints import RbdCheckpoints
 from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 
 _log = structlog.get_logger(__name__)
+
+
+class _TakenCheckpoint(NamedTuple):
+    """A new checkpoint, with a reader for each disk file by path."""
+
+    name: str
+    disks: DomainDisks
+    freeze_result: backup_job.FreezeResult
+    boot_state: BootState
+    file_readers: dict[str, NbdReader]
 
 
 class CheckpointExports:
@@ -60,32 +74,49 @@ class CheckpointExports:
         serial: KeyedQueue,
         owner: str,
         tpm_file: Callable[[str], Path],
+        rbd: RbdCheckpoints,
     ) -> None:
         self._jobs = jobs
         self._guest_pool = guest_pool
         self._serial = serial
         self._owner = owner
         self._tpm_file = tpm_file
+        self._rbd = rbd
         self._exported_disks: dict[str, DomainDisks] = {}
         self._freeze_backoff = FreezeBackoff()
 
     @asynccontextmanager
     async def checkpoint(
-        self, uuid: str, chain: str, since: str, quiesce: bool
+        self, uuid: str, chain: str, since: str, quiesce: bool, *, preemptible: bool = True
     ) -> AsyncIterator[CheckpointExport]:
-        """Implement CheckpointBackend.checkpoint."""
+        """Implement CheckpointBackend.checkpoint. For `preemptible`, see `ReaderLock.begin`."""
         since = since if chain_of(since) == chain else ""
         async with self._jobs.reader_lock.acquire(uuid) as hold:
-            export, readers = await self._serial.run(
-                uuid, self._take_checkpoint(uuid, chain, since, quiesce, hold)
+            taken = await self._serial.run(
+                uuid,
+                self._take_checkpoint(uuid, chain, since, quiesce, hold, preemptible=preemptible),
             )
-            try:
-                for reader in readers:
-                    await reader.find_extents()
-            except BlixardError:
-                hold.check()
-                raise
-            yield export
+            async with AsyncExitStack() as stack:
+                try:
+                    for reader in taken.file_readers.values():
+                        await reader.find_extents()
+                    rbd_readers = await stack.enter_async_context(
+                        self._rbd.open_readers(taken.disks, taken.name, since, hold)
+                    )
+                except BlixardError:
+                    hold.check()
+                    raise
+                readers: dict[str, DiskReader] = {**taken.file_readers, **rbd_readers}
+                root, *volumes = taken.disks.paths
+                yield OpenCheckpoint(
+                    checkpoint=taken.name,
+                    quiesced=taken.freeze_result.quiesced,
+                    freeze_problem=taken.freeze_result.problem,
+                    root=readers[root],
+                    volumes={path: readers[path] for path in volumes},
+                    boot_state=taken.boot_state,
+                    stop_requested=hold.stop_requested,
+                )
 
     async def chains(self, uuid: str) -> frozenset[str]:
         """Implement CheckpointBackend.chains."""
@@ -95,6 +126,7 @@ class CheckpointExports:
             self._guest_pool.call(f"inspect the disks of domain {uuid}", query),
             cancellable=True,
         )
+        observed = await self._rbd.with_checkpoints(observed)
         return frozenset(chain_of(name) for disk in observed.disks for name in disk.bitmaps) - {""}
 
     async def delete_chain(self, uuid: str, chain: str) -> None:
@@ -102,7 +134,8 @@ class CheckpointExports:
 
         async def end() -> None:
             await self._jobs.clean_up(uuid)
-            await self._drop_bitmaps(uuid, lambda name, _: chain_of(name) == chain)
+            disks = await self._drop_bitmaps(uuid, lambda name, _: chain_of(name) == chain)
+            await self._rbd.drop(disks.paths, lambda name: chain_of(name) == chain)
 
         if chain in await self.chains(uuid):
             async with self._jobs.reader_lock.acquire(uuid):
@@ -146,7 +179,8 @@ class CheckpointExports:
             return
         await self._jobs.interrupt(uuid, "the domain is being reverted to a snapshot")
         domain_disks = await self._drop_bitmaps(uuid, bitmap_files.is_checkpoint_bitmap)
-        for path in set(reverted_paths) - {disk.path for disk in domain_disks.disks}:
+        await self._rbd.drop(dict.fromkeys((*domain_disks.paths, *reverted_paths)), lambda _: True)
+        for path in filterfalse(is_rbd, set(reverted_paths) - set(domain_disks.paths)):
             await bitmap_files.drop(Path(path), bitmap_files.is_checkpoint_bitmap)
 
     async def release_files(self, uuid: str, reason: str) -> None:
@@ -195,8 +229,15 @@ class CheckpointExports:
         return domain_disks
 
     async def _take_checkpoint(
-        self, uuid: str, chain: str, since: str, quiesce: bool, hold: ReaderHold
-    ) -> tuple[CheckpointExport, list[NbdReader]]:
+        self,
+        uuid: str,
+        chain: str,
+        since: str,
+        quiesce: bool,
+        hold: ReaderHold,
+        *,
+        preemptible: bool,
+    ) -> _TakenCheckpoint:
         name = new_checkpoint_name(chain)
 
         def is_outdated(bitmap: str, consistent: bool) -> bool:
@@ -214,12 +255,14 @@ class CheckpointExports:
                 raise BlixardError(Code.CONFLICT, message)
             if domain_disks.saved:
                 raise cannot_copy_error(uuid, PROBLEM_SAVED)
+            domain_disks = await self._rbd.with_checkpoints(domain_disks)
             selections = await asyncio.to_thread(_choose_selections, domain_disks, since, name)
+            await self._rbd.take_of_idle_disks(domain_disks, name)
             if domain_disks.domain_id is None:
-                for disk in domain_disks.writable:
+                for disk in domain_disks.files.writable:
                     await bitmap_files.drop(Path(disk.path), is_outdated)
                 freeze_result = backup_job.FreezeResult(quiesced=True, thawed=True)
-                readers = await _export_stopped(domain_disks, name, since, selections, hold)
+                readers = await _export_stopped(domain_disks.files, name, since, selections, hold)
             else:
                 freeze_result, readers = await self._export_running(
                     uuid, domain_disks, name, since, selections, hold, quiesce=quiesce
@@ -233,7 +276,15 @@ class CheckpointExports:
             await hold.end("the checkpoint export failed to start")
             raise
         self._exported_disks[uuid] = domain_disks
-        self._jobs.reader_lock.begin(uuid, hold)
+        self._jobs.reader_lock.begin(uuid, hold, preemptible=preemptible)
+        if readers:
+            self._watch_files(uuid, domain_disks, readers[0], hold)
+        by_path = dict(zip(domain_disks.files.paths, readers, strict=True))
+        return _TakenCheckpoint(name, domain_disks, freeze_result, state, by_path)
+
+    def _watch_files(
+        self, uuid: str, domain_disks: DomainDisks, reader: NbdReader, hold: ReaderHold
+    ) -> None:
         scratch = None
         if domain_disks.domain_id is not None:
             paths = pull_job.JobPaths(
@@ -241,24 +292,11 @@ class CheckpointExports:
             )
             scratch = paths.local_path(paths.directory)
         watch = spawn(
-            _watch_export(hold, readers[0].connection, scratch),
+            _watch_export(hold, reader.connection, scratch),
             name="reading",
             on_failure=_log_unexpected_error,
         )
         hold.cleanup.callback(watch.cancel)
-        export = OpenCheckpoint(
-            checkpoint=name,
-            quiesced=freeze_result.quiesced,
-            freeze_problem=freeze_result.problem,
-            root=readers[0],
-            volumes={
-                disk.path: reader
-                for disk, reader in zip(domain_disks.disks[1:], readers[1:], strict=True)
-            },
-            boot_state=state,
-            stop_requested=hold.stop_requested,
-        )
-        return export, readers
 
     async def _export_running(
         self,
@@ -275,7 +313,8 @@ class CheckpointExports:
         paths = pull_job.JobPaths(
             uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
         )
-        await make_scratch_files(domain_disks, paths)
+        if domain_disks.files.disks:
+            await make_scratch_files(domain_disks.files, paths)
         chain = chain_of(name)
         suspension_reason = (
             self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
@@ -322,7 +361,7 @@ class CheckpointExports:
             return connection
 
         readers = []
-        for disk in domain_disks.disks:
+        for disk in domain_disks.files.disks:
             selection, status_connection = selections[disk.name], None
             if selection is ExtentSelection.CHANGED:
                 status_connection = await connect_export(
@@ -348,7 +387,7 @@ async def _check_stopped_disks(since: str, domain_disks: DomainDisks) -> None:
     This must come before any bitmap is written, because the write can extend a truncated file and
     so hide the damage.
     """
-    for disk in domain_disks.disks:
+    for disk in domain_disks.files.disks:
         path = Path(disk.path)
         # Skip the slow check of a large file that has an intact bitmap. The bitmap shows that QEMU
         # closed the file cleanly. Besides, the caller will read only the changed blocks.
@@ -371,7 +410,7 @@ def _choose_selections(
     """Choose which blocks to report for each disk, by target name. This call blocks."""
     root, *volumes = domain_disks.disks
     incremental = root.bitmaps.get(since, False)
-    read_only = [disk.path for disk in volumes if disk.read_only]
+    read_only = [disk.path for disk in volumes if disk.read_only and not is_rbd(disk.path)]
     unchanged = find_unchanged_files(domain_disks.directory, read_only, since, checkpoint)
     selections = {root.name: ExtentSelection.CHANGED if incremental else ExtentSelection.OWN}
     for disk in volumes:

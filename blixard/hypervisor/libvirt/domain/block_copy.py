@@ -14,15 +14,17 @@ import libvirt
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.definitions import definition_xml
-from blixard.hypervisor.libvirt.domain import lifecycle
+from blixard.hypervisor.libvirt.domain import lifecycle, rbd_disks
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import root_disk
-from blixard.hypervisor.libvirt.xml.disks import disk_paths, target
+from blixard.hypervisor.libvirt.xml.disks import disk_paths, find_disk, target
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory
-from blixard.hypervisor.libvirt.xml.text import from_xml
+from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 # The flag SYNCHRONOUS_WRITES is omitted on purpose. libvirt attaches the copy's base image only at
@@ -33,12 +35,16 @@ _RESUME = b"resume"
 
 
 class MoveState(NamedTuple):
-    """The state of a disk move. `progress` is (bytes done, total) while a copy is running."""
+    """The state of a disk move. `progress` is (bytes done, total) while a copy is running.
+
+    `has_base` says whether QEMU reads parts of the disk from a base image.
+    """
 
     is_open: bool = False
     has_pivoted: bool = False
     progress: tuple[int, int] | None = None
     is_ready: bool = False
+    has_base: bool = False
 
 
 def inspect(connect: Any, /, *, move: DiskMove, owner: str) -> MoveState:
@@ -58,14 +64,25 @@ def inspect(connect: Any, /, *, move: DiskMove, owner: str) -> MoveState:
         return MoveState(is_open=True)  # `start` explains why the disk cannot move.
     disk = _disk(root, move)
     if (mirror := disk.find("mirror")) is None:
-        return MoveState(is_open=True)
+        return MoveState(is_open=True, has_base=root_disk.has_base(disk))
     job = domain.blockJobInfo(target(disk), 0)
     progress = job.get("cur", 0), job.get("end", 0)
     return MoveState(is_open=True, progress=progress, is_ready=mirror.get("ready") == "yes")
 
 
-def start(connect: Any, /, *, move: DiskMove, owner: str, activate: Callable[[Any], None]) -> None:
-    """Start copying the disk into the target, which has no content except for snapshots."""
+def start(
+    connect: Any,
+    /,
+    *,
+    move: DiskMove,
+    owner: str,
+    activate: Callable[[Any], None],
+    find_connection: ConnectionLookup,
+) -> None:
+    """Start copying the disk into the target, which has no content except for snapshots.
+
+    If the source and the target are overlays on the base image, only the overlay is copied.
+    """
     domain = require_managed(connect, move.uuid, owner)
     disk = _disk(from_xml(definition_xml(domain, live=True)), move)
     if is_shared(move.target) and disk.find("driver[@cache='none']") is None:
@@ -73,8 +90,12 @@ def start(connect: Any, /, *, move: DiskMove, owner: str, activate: Callable[[An
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     activate(domain)
     give_to_qemu(connect, paths=[move.target])
-    copy = root_disk.copy_target_xml(move.target, move.overlay)
-    domain.blockCopy(target(disk), copy, None, FLAGS | libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT)
+    flags, overlay = FLAGS | libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT, move.overlay
+    if is_rbd(move.target) or not root_disk.has_base(disk):
+        flags, overlay = flags & ~libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW, None
+    copy = from_xml(root_disk.copy_target_xml(move.target, overlay))
+    rbd_disks.prepare(connect, copy, find_connection)
+    domain.blockCopy(target(disk), to_xml(copy), None, flags)
 
 
 def cancel(connect: Any, /, *, move: DiskMove, owner: str) -> None:
@@ -133,7 +154,6 @@ def refresh_security_profile(domain: Any, files: VmFiles) -> None:
 
 
 def _disk(root: Element, move: DiskMove) -> Element:
-    for disk in root.iterfind("devices/disk"):
-        if any(source.get("file") == move.source for source in disk.iterfind("source")):
-            return disk
+    if (disk := find_disk(root, move.source)) is not None:
+        return disk
     raise BlixardError(Code.FAILED_PRECONDITION, f"the guest does not use the disk {move.source}")

@@ -16,13 +16,16 @@ import libvirt
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.disks.volume_files import require_size
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.hypervisor.libvirt.domain import rbd_disks
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
 from blixard.hypervisor.libvirt.xml.hardware import scsi_controller
 from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
 from blixard.hypervisor.libvirt.xml.machine import read_sizes
+from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.hardware import DiskBus
@@ -33,7 +36,9 @@ _DETACH_TIMEOUT_SECONDS = 15.0
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 
 
-def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
+def update_disks(
+    running: Any, domain: Domain, cache: CacheMode, find_connection: ConnectionLookup
+) -> None:
     """Detach and attach volumes and change media until the running guest matches `domain`.
 
     Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
@@ -47,7 +52,7 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
     )
     for disk in domain.disks:
         if disk.path not in attached:
-            _attach(running, disk, cache, domain.io_limits)
+            _attach(running, disk, cache, domain.io_limits, find_connection)
     unreleased += _change_disc(running, domain.cdrom)
     # The driver disc needs a second CD-ROM drive. A guest that was started without that drive gets
     # the drive and the disc at its next start.
@@ -68,7 +73,8 @@ def check_volumes(domain: Any) -> None:
     root = from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for path, disk in disks_xml.volumes(root):
         try:
-            require_size(Path(path))
+            if not is_rbd(path):  # QEMU's own error names a missing image.
+                require_size(Path(path))
         except BlixardError as error:
             raise BlixardError(
                 error.code, f"volume {disks_xml.volume_name(disk)}: {error.message}"
@@ -82,10 +88,10 @@ def has_volumes(domain: Any) -> bool:
 
 
 def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
-    """Grow a running guest's volume. Return False if the guest is off or lacks the volume."""
+    """Grow a running guest's disk. Return False if the guest is off or lacks the disk."""
     if not domain.isActive():
         return False
-    disk = dict(disks_xml.volumes(_live_xml(domain))).get(path)
+    disk = disks_xml.find_disk(_live_xml(domain), path)
     if disk is None:
         return False
     domain.blockResize(disks_xml.target(disk), size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
@@ -111,8 +117,11 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
     return [f"volume {disks_xml.volume_name(attached[path])}" for path in unreleased]
 
 
-def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> None:
-    require_size(Path(disk.path))
+def _attach(
+    running: Any, disk: Disk, cache: CacheMode, limits: IoLimits, find_connection: ConnectionLookup
+) -> None:
+    if not is_rbd(disk.path):
+        require_size(Path(disk.path))
     give_to_qemu(running.connect(), paths=[disk.path])
     root = _live_xml(running)
     bus = disk.bus or disks_xml.disk_bus(root)
@@ -124,6 +133,7 @@ def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> Non
     element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
     add_disk_limits(element, limits)
+    rbd_disks.prepare(running.connect(), element, find_connection)
     try:
         if bus is DiskBus.SCSI and root.find("devices/controller[@type='scsi']") is None:
             # libvirt would add an LSI controller by default.

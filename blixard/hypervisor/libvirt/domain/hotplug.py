@@ -19,12 +19,20 @@ from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
 from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, CacheMode, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms
+from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
 
 def update(
-    connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: CacheMode
+    connect: Any,
+    /,
+    *,
+    domain: Domain,
+    owner: str,
+    networks: NetworkTable,
+    cache: CacheMode,
+    find_connection: ConnectionLookup,
 ) -> None:
     """Apply all hot-pluggable changes, then record `domain.revision` in the live metadata.
 
@@ -48,7 +56,7 @@ def update(
             ),
             lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),
-            lambda: update_disks(running, domain, cache),
+            lambda: update_disks(running, domain, cache, find_connection),
             lambda: persist_addresses(connect, running),
         )
         if live is not None:

@@ -21,6 +21,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
     suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy
+from blixard.hypervisor.libvirt.domain import rbd_disks
 from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
 from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
@@ -46,6 +47,7 @@ from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
 from blixard.hypervisor.libvirt.xml.nics import USER, NicDefinition, dhcp_reservations, read_nics
+from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup, no_connections
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -93,7 +95,15 @@ def define(
     )
 
 
-def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> None:
+def start(
+    connect: Any,
+    /,
+    *,
+    uuid: str,
+    owner: str,
+    networks: NetworkTable,
+    find_connection: ConnectionLookup = no_connections,
+) -> None:
     """Boot, or resume when paused."""
     domain = require_managed(connect, uuid, owner)
     state, _ = domain_state(*domain.state())
@@ -120,6 +130,7 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         if shared := list(filter(is_shared, _disk_paths(domain))):
             give_to_qemu(connect, paths=shared)
             update_io_mode(connect, domain)
+            rbd_disks.prepare_start(connect, domain, find_connection)
         with translate_firmware_errors():
             _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))
 
@@ -172,6 +183,11 @@ def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
     _resume_if_paused(domain)
 
 
+def root_disk_path(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return the path of the root disk in the persistent definition."""
+    return read_persistent_definition(require_managed(connect, uuid, owner)).disk_path
+
+
 def is_disk_smaller(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
     """Return whether the root disk is smaller than `size_bytes`.
 
@@ -204,7 +220,7 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
 
 def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
-    """Make QEMU grow a running guest's volume. Return False if the guest is not using it."""
+    """Make QEMU grow a running guest's disk. Return False if the guest is not using it."""
     domain = find_managed(connect, uuid, owner)
     if domain is None:
         return False

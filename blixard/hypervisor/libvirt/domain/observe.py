@@ -12,7 +12,7 @@ import structlog
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host import streaming_disk
-from blixard.hypervisor.host.layout import VmFiles, enclosing_pool
+from blixard.hypervisor.host.layout import VmFiles, is_in_pool
 from blixard.hypervisor.libvirt.connection.errors import (
     is_connection_lost,
     is_no_domain,
@@ -158,7 +158,7 @@ def _is_in_pool(definition: Definition) -> bool:
 
     An observation must not access such a disk, because the pool's mount may hang.
     """
-    return enclosing_pool(Path(definition.disk_path)) is not None
+    return is_in_pool(definition.disk_path)
 
 
 def _is_streaming(definition: Definition) -> bool:

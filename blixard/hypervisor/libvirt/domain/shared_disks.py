@@ -19,7 +19,7 @@ from typing import Any
 import libvirt
 
 from blixard.hypervisor.host.files import file_errors
-from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.host.layout import is_shared_file
 from blixard.hypervisor.libvirt.xml.disks import set_io_mode
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
@@ -41,7 +41,7 @@ def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
 
     Call this function only on the host to which the VM is assigned.
     """
-    if shared := list(filter(is_shared, paths)):
+    if shared := list(filter(is_shared_file, paths)):
         uid, gid = process_owner(connect)
         for path in shared:
             with file_errors("handing a disk to QEMU"):
@@ -64,7 +64,7 @@ def check_owner(connect: Any, /, *, paths: Iterable[str]) -> None:
     be attaching a new volume.
     """
     uid, _ = process_owner(connect)
-    for path in filter(is_shared, paths):
+    for path in filter(is_shared_file, paths):
         with file_errors("examining a shared disk"):
             owner = Path(path).stat().st_uid if Path(path).exists() else None
         if owner is None:

@@ -8,24 +8,24 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import filterfalse
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from blixard.hypervisor.contract.backend import Domain, Overlay
 from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
 from blixard.hypervisor.disks.offline_stream import TransferManifest
-from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_overlay, read_header
+from blixard.hypervisor.disks.overlay import check_base, check_existing, read_header
 from blixard.hypervisor.disks.qemu_img import rebase_qcow2
 from blixard.hypervisor.disks.volume_files import create_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_path, check_uuid
 from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, supports_direct_io
-from blixard.hypervisor.host.layout import VmFiles, enclosing_pool, is_shared
+from blixard.hypervisor.host.layout import VmFiles, is_in_pool, is_shared
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
-from blixard.hypervisor.libvirt.domain import shared_disks, tpm_state
+from blixard.hypervisor.libvirt.domain import rbd_disks, shared_disks, tpm_state
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration import console_history, offline_files, snapshots
 from blixard.hypervisor.libvirt.migration import live as migration
@@ -90,8 +90,9 @@ class IncomingMigrations:
         return TargetLayout(
             name=domain.name,
             directory=domain.directory,
-            root_path=domain.overlay.path if enclosing_pool(Path(domain.overlay.path)) else "",
+            root_path=domain.overlay.path if is_in_pool(domain.overlay.path) else "",
             base_path=domain.overlay.base_path,
+            base_format=domain.overlay.base_format,
             cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
             drivers_path="" if domain.drivers is None else domain.drivers.path,
             volumes={disk.name: disk.path for disk in domain.disks},
@@ -141,6 +142,12 @@ class IncomingMigrations:
         if live and any(map(is_shared, domain.disk_paths)):
             check_owner = partial(shared_disks.check_owner, paths=domain.disk_paths)
             await self.client.guest_pool.call("examine the shared disks", check_owner)
+            define_secrets = partial(
+                rbd_disks.define_secrets,
+                paths=domain.disk_paths,
+                find_connection=self.client.storage.rbd.connection,
+            )
+            await self.client.guest_pool.call("define the secrets of RBD pools", define_secrets)
         await self._create_socket_directory(domain.uuid, sockets)
         self.monitor.add(domain.uuid)
         if live:
@@ -153,7 +160,7 @@ class IncomingMigrations:
 
     async def _create_empty_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         """Create empty disks for the migration to fill."""
-        async with prepare_storage(domain, ensure_overlay):
+        async with prepare_storage(domain, self.client.storage.create_root_disk):
             for disk in domain.disks:
                 if not is_shared(disk.path):
                     await create_volume(Path(disk.path), volume_bytes[disk.name])
@@ -171,7 +178,8 @@ class IncomingMigrations:
         """Prepare the directories and start listening for the domain's files."""
         async with prepare_storage(domain, _check_base_only):
             for disk in domain.disks:
-                await asyncio.to_thread(make_directory, Path(disk.path).parent)
+                if not is_rbd(disk.path):
+                    await asyncio.to_thread(make_directory, Path(disk.path).parent)
             path_for = partial(offline_files.target_path, domain=domain)
             accept = partial(self._accept_domain, domain, layout)
             self.listeners.offline[domain.uuid] = OfflineReceiver(
@@ -260,6 +268,8 @@ async def _check_base_only(overlay: Overlay) -> bool:
 
 async def _rebase_root_disk(overlay: Overlay) -> None:
     """Point the root disk's backing file at this host's base image, and validate the disk."""
+    if is_rbd(overlay.path):
+        return
     path = Path(overlay.path)
     header = await asyncio.to_thread(read_header, path)
     if header is None:
@@ -280,14 +290,13 @@ def _can_use_direct_io(domain: Domain) -> bool:
 
     The disks do not exist yet, so temporary files are tested in their place.
     """
-    directories = {
-        Path(domain.overlay.path).parent.parent,
-        *(Path(disk.path).parent for disk in domain.disks),
-    }
+    # Skip shared pools, because a node accepts a shared pool only if O_DIRECT works there.
+    directories = {Path(disk.path).parent for disk in domain.disks if not is_shared(disk.path)}
+    if not is_shared(domain.overlay.path):
+        directories.add(Path(domain.overlay.path).parent.parent)
     with ExitStack() as probes:
         files = [Path(domain.overlay.base_path)]
-        # Skip shared pools, because a node accepts a shared pool only if O_DIRECT works there.
-        for directory in filterfalse(is_shared, directories):
+        for directory in directories:
             make_directory(directory)
             files.append(Path(probes.enter_context(NamedTemporaryFile(dir=directory)).name))
         return supports_direct_io(*files)

@@ -40,6 +40,7 @@ from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, parse_job_stats
 from blixard.hypervisor.libvirt.migration.xml import disks_to_copy, host_dependency, relocate_domain
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
+from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup, with_connections
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
@@ -76,6 +77,7 @@ def migrate(
     layout: TargetLayout,
     sockets: MigrationSockets,
     native: NativeEndpoint | None,
+    find_connection: ConnectionLookup,
     disks_sent: bool = False,
 ) -> None:
     """Migrate a guest. Return when it is gone from this host and paused on the target.
@@ -101,7 +103,7 @@ def migrate(
             del parameters[libvirt.VIR_MIGRATE_PARAM_DISKS_URI]
     parameters |= {
         libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
-        libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate(live),
+        libvirt.VIR_MIGRATE_PARAM_DEST_XML: with_connections(relocate(live), find_connection),
         libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate(persistent),
     }
     migration_limits.apply(domain, limits)

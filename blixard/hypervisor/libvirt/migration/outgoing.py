@@ -22,6 +22,7 @@ from blixard.hypervisor.contract.migration import (
 )
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
+from blixard.hypervisor.libvirt.checkpoints.backup_job import has_rbd_disk
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import unresponsive as hung
@@ -171,6 +172,10 @@ class OutgoingMigrations:
         )
         find_name = partial(migration.domain_name, uuid=uuid, owner=self._client.owner)
         name = await self._client.connection.call(f"look up domain {uuid}", find_name)
+        # A killed QEMU keeps the locks of its RBD images for 30 s, and the guest's first write on
+        # the target would wait that long. Let libvirt end such a process in an orderly way.
+        may_kill = not await self._call("list the disks", uuid, has_rbd_disk)
+        kill_when_confirmed = partial(confirmation.kill_when_confirmed, name, uuid)
         sender = LiveSender(
             self._client.uri,
             uuid,
@@ -181,13 +186,14 @@ class OutgoingMigrations:
                 layout=layout,
                 sockets=sockets,
                 native=native,
+                find_connection=self._client.storage.rbd.connection,
                 disks_sent=with_snapshots and offline_files.ROOT_FILE in files,
             ),
             current_limits(),
             progress.on_guest,
             workload=workload,
             on_switchover=partial(console_history.send, Path(log), sockets),
-            wait_until_left=partial(confirmation.kill_when_confirmed, name, uuid),
+            wait_until_left=kill_when_confirmed if may_kill else _cannot_tell,
             on_left=on_left,
             unresponsive_reason=partial(self._unresponsive_reason, uuid),
             timeout_seconds=self._client.timeout_seconds,
@@ -272,3 +278,8 @@ class _CombinedProgress:
 
 async def _do_nothing() -> None:
     """Do nothing after the files are sent, because the live migration follows."""
+
+
+async def _cannot_tell() -> bool:
+    """Leave it to the migration call to report that the guest has left."""
+    return False

@@ -14,7 +14,13 @@ from xml.etree.ElementTree import Element
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import TargetLayout
-from blixard.hypervisor.host.layout import VmFiles, enclosing_pool, is_overlay, is_shared
+from blixard.hypervisor.host.layout import (
+    VmFiles,
+    is_in_pool,
+    is_overlay,
+    is_shared,
+)
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.xml.disks import (
     CDROM,
     DRIVERS,
@@ -28,6 +34,8 @@ from blixard.hypervisor.libvirt.xml.disks import (
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode, root_disk_path
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic, set_source
+from blixard.hypervisor.libvirt.xml.rbd import rbd_sources, source_path
+from blixard.hypervisor.libvirt.xml.root_disk import base_element, has_base
 from blixard.hypervisor.libvirt.xml.snapshot_disks import set_disk_paths
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
@@ -68,7 +76,7 @@ def disks_to_copy(xml: str) -> list[str] | None:
         return None
     copied = []
     for disk in root.iterfind("devices/disk[source]"):
-        if not is_shared(disk.findall("source")[0].get("file", "")):
+        if not is_shared(source_path(disk.findall("source")[0])):
             copied += [target(disk)] if disk.find("readonly") is None else []
         elif disk.find("driver[@cache='none']") is None:
             raise _not_migratable_error(f"its shared disk {target(disk)} uses the host's cache")
@@ -96,7 +104,7 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
     """
     root = from_xml(xml)
     # The metadata may date from before a disk moved to another pool.
-    if any(enclosing_pool(Path(root_disk_path(saved))) for saved in root.iterfind("domain")):
+    if any(is_in_pool(root_disk_path(saved)) for saved in root.iterfind("domain")):
         layout = replace(
             layout, root_path=layout.root_path or str(VmFiles(Path(layout.directory)).disk)
         )
@@ -192,7 +200,7 @@ def host_dependency(xml: str) -> str:
         # Only a passthrough TPM is a problem. An emulated TPM's state migrates with the memory.
         return "it uses the host's TPM (passthrough)"
     for disk in root.iterfind("devices/disk"):
-        if disk.get("type") != "file":
+        if disk.get("type") != "file" and not rbd_sources(disk):
             return f"its disk {target(disk)} is not a file"
     return ""
 
@@ -233,9 +241,11 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
     elif name == ROOT_DISK and layout.root_path:
         path = layout.root_path
     else:
-        path = mapper.translate(source.get("file", ""), f"its disk {name}")
-    if path != source.get("file") and (is_shared(path) or is_shared(source.get("file", ""))):
+        path = mapper.translate(source_path(source), f"its disk {name}")
+    if path != source_path(source) and (is_shared(path) or is_shared(source_path(source))):
         raise _not_migratable_error(f"the hosts disagree about the pool of its disk {name}")
+    if is_rbd(path):
+        return
     source.set("file", path)
     if name == ROOT_DISK:
         _relocate_base(disk, layout)
@@ -246,6 +256,10 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
 
 
 def _relocate_base(disk: Element, layout: TargetLayout) -> None:
+    if layout.base_format and not has_base(disk) and (end := disk.find("backingStore")) is not None:
+        # The disk has moved out of an RBD pool while the guest was running. Its file is complete
+        # without the base image, but the target's new file is not.
+        disk[list(disk).index(end)] = base_element(layout.base_path, layout.base_format)
     base = disk.find("backingStore/source")
     if base is None:
         raise _not_migratable_error(

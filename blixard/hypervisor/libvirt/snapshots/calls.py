@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 from blixard.hypervisor.contract.snapshots import (
@@ -14,7 +13,6 @@ from blixard.hypervisor.contract.snapshots import (
     check_request_number,
     check_snapshot_name,
 )
-from blixard.hypervisor.disks import changes
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
@@ -99,11 +97,11 @@ class SnapshotCalls:
             disk_only=disk_only,
             quiesce=quiesce,
         )
-        disks: list[Path] = []
+        disks: list[str] = []
         try:
             disks = await self._call(operation, uuid, create)
             for disk in disks:
-                await changes.create_snapshot(disk, name)
+                await self.client.storage.driver(disk).create_snapshot(disk, name)
             if disks:
                 register = partial(snapshots.register, name=name, description=description)
                 await self._call(operation, uuid, register)
@@ -117,20 +115,28 @@ class SnapshotCalls:
             if disk_only:  # Repeat a thaw that has failed, and remove the note of the freeze.
                 self.jobs.schedule_cleanup()
 
-    async def _discard(self, uuid: str, name: str, disks: list[Path]) -> None:
+    async def _discard(self, uuid: str, name: str, disks: list[str]) -> None:
         """Remove the parts of a snapshot that has failed."""
         if all(snapshot.name != name for snapshot in await self.snapshots(uuid)):
             await self._delete(uuid, name)
             for disk in disks:
-                await changes.delete_snapshot(disk, name)
+                await self.client.storage.driver(disk).delete_snapshot(disk, name)
 
     async def _delete(self, uuid: str, name: str) -> None:
         await self.jobs.interrupt(uuid, _INTERRUPTION)
-        delete = partial(snapshots.delete, name=name)
-        await self._call(f"delete snapshot {name!r} of domain {uuid}", uuid, delete)
+        operation = f"delete snapshot {name!r} of domain {uuid}"
+        find_disks = partial(snapshots.disks_to_delete_from, name=name)
+        for disk in await self._call(operation, uuid, find_disks):
+            await self.client.storage.driver(disk).delete_snapshot(disk, name)
+        await self._call(operation, uuid, partial(snapshots.delete, name=name))
 
     async def _revert(self, uuid: str, name: str, run: bool | None, generation_uuid: str) -> None:
         await self.exports.before_revert(uuid, name)
+        operation = f"revert domain {uuid} to snapshot {name!r}"
+        for disk in await self._call(
+            operation, uuid, partial(snapshots.stop_for_revert, name=name)
+        ):
+            await self.client.storage.driver(disk).revert_snapshot(disk, name)
         revert = partial(
             snapshots.revert,
             name=name,
@@ -139,7 +145,7 @@ class SnapshotCalls:
             networks=self.networks,
             tpm_directory=self.client.tpm_state_directory,
         )
-        await self._call(f"revert domain {uuid} to snapshot {name!r}", uuid, revert)
+        await self._call(operation, uuid, revert)
 
     async def _run_locked(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
         # A snapshot operation is cancellable so that blixardd can stop without waiting for it.

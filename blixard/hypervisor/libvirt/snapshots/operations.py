@@ -5,6 +5,9 @@ If a function takes a ``virConnect``, it blocks, may raise libvirtError, and is 
 Snapshots are internal: QEMU stores them in the guest's writable qcow2 files, and libvirt stores the
 domain's definition with each. Read-only disks, such as the cloud-init seed, are excluded. Source:
 https://libvirt.org/formatsnapshot.html.
+
+libvirt cannot handle a snapshot that includes an RBD disk. It then stores only the metadata, and
+the caller changes the disks of a stopped domain through their storage drivers.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ import libvirt
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.hypervisor.disks.snapshot_ids import release_id
 from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import files_in_snapshot
 from blixard.hypervisor.libvirt.connection.errors import (
@@ -47,6 +51,7 @@ from blixard.hypervisor.libvirt.xml.identity import replace_generation_id
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.hypervisor.libvirt.xml.snapshot_disks import set_disk_paths
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
@@ -92,13 +97,14 @@ def create(
     tpm_directory: Path,
     disk_only: bool = False,
     quiesce: bool = True,
-) -> list[Path]:
+) -> list[str]:
     """Take a snapshot. Also succeeds if the snapshot exists, or an earlier attempt completes it.
 
     libvirt refuses to snapshot a domain whose UEFI variables are in a raw file, so QEMU is asked
     directly. A stopped UEFI domain has no QEMU process, so this function returns the paths of its
     disks instead. The caller must then create the snapshot in these files, and call `register`.
-    The same applies to a stopped domain with `disk_only`. Otherwise the result is empty.
+    The same applies to a stopped domain with `disk_only` or with an RBD disk. Otherwise the result
+    is empty.
     """
     domain = require_managed(connect, uuid, owner)
     if _find(domain, name) is not None:
@@ -109,16 +115,19 @@ def create(
             "the domain has saved memory, which a disk snapshot would not include: start the "
             "domain first",
         )
+    definition = from_xml(domain.XMLDesc())
+    if _includes_rbd_disk(definition) and not disk_only:
+        if domain.isActive():
+            message = "an RBD disk cannot store the guest's memory: take a disk-only snapshot"
+            raise BlixardError(Code.FAILED_PRECONDITION, message)
+        disk_only = True
     if not disk_only:
         _check_space(domain)
-    definition = from_xml(domain.XMLDesc())
     boot_state.save(domain, name, tpm_directory)  # first, so that no snapshot lacks this state
     if domain.isActive():
         activate_disks(domain)
     elif disk_only or uefi.variables_path(definition):
-        return [
-            Path(source.get("file", "")) for source in uefi.writable_sources(definition).values()
-        ]
+        return [source_path(source) for source in uefi.writable_sources(definition).values()]
     snapshot = _snapshot_element(name, description)
     try:
         if disk_only:
@@ -143,13 +152,39 @@ def register(connect: Any, /, *, uuid: str, owner: str, name: str, description: 
     uefi.define_metadata(domain, _snapshot_element(name, description))
 
 
+def disks_to_delete_from(connect: Any, /, *, uuid: str, owner: str, name: str) -> list[str]:
+    """Return the disks from which the caller must delete a snapshot before calling `delete`."""
+    paths = files_in_snapshot(connect, uuid=uuid, owner=owner, snapshot=name) or []
+    if require_managed(connect, uuid, owner).isActive():
+        return list(filter(is_rbd, paths))
+    return paths if any(map(is_rbd, paths)) else []
+
+
+def stop_for_revert(connect: Any, /, *, uuid: str, owner: str, name: str) -> list[str]:
+    """Return the disks that the caller must revert before calling `revert`.
+
+    If there are any, the guest is forced off, and its saved memory is discarded.
+    """
+    paths = files_in_snapshot(connect, uuid=uuid, owner=owner, snapshot=name) or []
+    if not any(map(is_rbd, paths)):
+        return []
+    destroy(connect, uuid=uuid, owner=owner)
+    if is_saved(domain := require_managed(connect, uuid, owner)):
+        domain.managedSaveRemove()
+    return paths
+
+
 def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
     """Delete a snapshot, or the remains of a failed one. Later snapshots are not affected."""
     domain = require_managed(connect, uuid, owner)
     snapshot, flags = _find(domain, name), 0
+    if snapshot is not None and any(
+        map(_includes_rbd_disk, from_xml(snapshot.getXMLDesc()).iterfind("domain"))
+    ):
+        flags = libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY
     if domain.isActive():
         activate_disks(domain)
-        if snapshot is None or uefi.variables_path(from_xml(domain.XMLDesc())):
+        if snapshot is None or flags or uefi.variables_path(from_xml(domain.XMLDesc())):
             uefi.delete(domain, name)
             flags = libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY
     try:
@@ -225,6 +260,10 @@ def revert(
         destroy(connect, uuid=uuid, owner=owner)  # only a new QEMU process takes a new ID
     if name.isdecimal() or is_uefi or state is not None:
         destroy(connect, uuid=uuid, owner=owner)  # the next steps change files that are in use
+    if definition is not None and _includes_rbd_disk(definition):
+        with boot_state.restored(domain, state, tpm_directory):
+            connect.defineXML(to_xml(definition))  # last, because this marks the revert as done
+        return
     if name.isdecimal():
         for path in files_in_snapshot(connect, uuid=uuid, owner=owner, snapshot=name) or ():
             release_id(Path(path), name)
@@ -235,6 +274,10 @@ def revert(
         guest = uefi.load(connect, root)
     if power is Power.RUNNING if run is None else run:
         guest.resume()
+
+
+def _includes_rbd_disk(definition: Element) -> bool:
+    return any(is_rbd(source_path(source)) for source in uefi.writable_sources(definition).values())
 
 
 def _revert_flags(run: bool | None) -> int:

@@ -23,10 +23,14 @@ import libvirt
 from blixard.hypervisor.disks.changes import NOT_FOUND_TEXTS
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.libvirt.checkpoints.backup_job import while_frozen
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import block_node_name, qmp_command
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
+    qmp_command,
+    top_node_name,
+)
 from blixard.hypervisor.libvirt.domain.nvram import write_variables
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -59,7 +63,7 @@ def save(domain: Any, name: str) -> None:
 def save_disks(domain: Any, name: str, *, quiesce: bool) -> None:
     """Store an active guest's disks at one instant, without the memory. Works with any firmware."""
     live, persistent = (
-        {source.get("file") for source in writable_sources(from_xml(xml)).values()}
+        {source_path(source) for source in writable_sources(from_xml(xml)).values()}
         for xml in (domain.XMLDesc(), domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     )
     if live != persistent:  # A revert changes the disks of the persistent definition.
@@ -134,7 +138,10 @@ def load(connect: Any, snapshot: Element) -> Any:
 
 def _nodes(domain: Any) -> dict[str, str]:
     sources = writable_sources(from_xml(domain.XMLDesc()))
-    return {name: block_node_name(source) for name, source in sources.items()}
+    nodes = {
+        node["node-name"] for node in qmp_command(domain, "query-named-block-nodes", flat=True)
+    }
+    return {name: top_node_name(source, nodes) for name, source in sources.items()}
 
 
 def _run_job(domain: Any, command: str, name: str) -> None:

@@ -10,10 +10,13 @@ from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
+from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.xml.boot import set_boot_order
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
 from blixard.hypervisor.libvirt.xml.machine import read_sizes
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.model.hardware import BootDevice, DiskBus
 from blixard.model.syntax.validate import disk_serial
 
@@ -33,16 +36,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
 
     The element's alias marks it as a Blixard volume and holds its name.
     """
-    element = Element("disk", type="file", device="disk")
-    SubElement(
-        element,
-        "driver",
-        name="qemu",
-        type="qcow2",
-        cache=cache,
-        error_policy="stop",
-        discard="unmap",
-    )
+    element = writable_disk(disk.path, cache)
     element.append(source_element(disk.path))
     set_io_mode(element)
     SubElement(element, "backingStore")
@@ -54,12 +48,42 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
     return element
 
 
+def writable_disk(path: str, cache: str) -> Element:
+    """Return the element of a root disk or a volume, with only its driver.
+
+    An RBD disk never uses a cache on the host, so a write that the guest has completed is in Ceph.
+    """
+    disk = Element("disk", type=disk_type(path), device="disk")
+    SubElement(
+        disk,
+        "driver",
+        name="qemu",
+        type=disk_format(path),
+        cache="none" if is_rbd(path) else cache,
+        error_policy="stop",  # a full disk or a failed read pauses the guest
+        discard="unmap",
+    )
+    return disk
+
+
+def disk_type(path: str) -> str:
+    """Return libvirt's type of the disk at `path`."""
+    return "network" if is_rbd(path) else "file"
+
+
+def disk_format(path: str) -> str:
+    """Return the format of the disk at `path`."""
+    return "raw" if is_rbd(path) else "qcow2"
+
+
 def source_element(path: str) -> Element:
     """Return a disk's source.
 
     libvirt must not change the owner of a disk on shared storage: see
     `blixard.hypervisor.libvirt.domain.shared_disks`.
     """
+    if (name := rbd_names.parse(path)) is not None:
+        return Element("source", protocol="rbd", name=name.spec)
     source = Element("source", file=path)
     if is_shared(path):
         SubElement(source, "seclabel", model="dac", relabel="no")
@@ -86,8 +110,14 @@ def set_io_mode(disk: Element) -> bool:
 
 
 def disk_paths(root: Element) -> list[str]:
-    """Return the files of all disks and drives in a domain's XML."""
-    return [source.get("file", "") for source in root.iterfind("devices/disk/source")]
+    """Return the paths of all disks and drives in a domain's XML."""
+    return [source_path(source) for source in root.iterfind("devices/disk/source")]
+
+
+def find_disk(root: Element, path: str) -> Element | None:
+    """Return the element of the disk at `path` in a domain's XML, or None."""
+    disks = root.iterfind("devices/disk")
+    return next((disk for disk in disks if path in map(source_path, disk.iterfind("source"))), None)
 
 
 def copy_queues(root: Element, disk: Element) -> None:
@@ -138,11 +168,11 @@ def media_change_element(root: Element, cdrom: Cdrom | None, drive: str) -> Elem
 
 
 def volumes(root: Element) -> Iterator[tuple[str, Element]]:
-    """Yield the file path and element of each volume in a domain's XML."""
+    """Yield the path and element of each volume in a domain's XML."""
     for disk in root.iterfind("devices/disk"):
         source = disk.find("source")
         if source is not None and is_volume(disk):
-            yield source.get("file", ""), disk
+            yield source_path(source), disk
 
 
 def is_volume(disk: Element) -> bool:

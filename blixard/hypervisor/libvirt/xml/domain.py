@@ -32,6 +32,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     set_io_mode,
     volume_name,
     volumes,
+    writable_disk,
 )
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.identity import add_identity
@@ -53,6 +54,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
     resolve_nic,
 )
 from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -267,7 +269,7 @@ def root_disk_path(root: Element) -> str:
     for disk in root.iterfind("devices/disk"):
         target, source = disk.find("target"), disk.find("source")
         if target is not None and source is not None and target.get("dev") == ROOT_DISK:
-            return source.get("file", "")
+            return source_path(source)
     return ""
 
 
@@ -305,16 +307,8 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
 
 
 def _add_overlay(devices: Element, domain: Domain, cache: CacheMode) -> None:
-    disk = SubElement(devices, "disk", type="file", device="disk")
-    SubElement(
-        disk,
-        "driver",
-        name="qemu",
-        type="qcow2",
-        cache=cache.value,
-        error_policy="stop",  # a full disk or a failed read pauses the guest
-        discard="unmap",
-    )
+    disk = writable_disk(domain.overlay.path, cache.value)
+    devices.append(disk)
     root_disk.add_sources(disk, domain)
     set_io_mode(disk)
     hardware_xml.set_disk_target(disk, ROOT_DISK, domain.disk_bus)

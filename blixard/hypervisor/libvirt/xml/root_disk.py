@@ -8,7 +8,8 @@ from xml.etree.ElementTree import Element, SubElement
 from blixard.hypervisor.contract.backend import Domain, Overlay
 from blixard.hypervisor.host.image_socket import socket_path
 from blixard.hypervisor.host.layout import VmFiles
-from blixard.hypervisor.libvirt.xml.disks import source_element
+from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.libvirt.xml.disks import disk_format, disk_type, source_element
 from blixard.hypervisor.libvirt.xml.text import to_xml
 
 ROOT_DISK = "vda"
@@ -47,24 +48,38 @@ def block_copy(root: Element) -> Element | None:
 
 
 def copy_target_xml(path: str, overlay: Overlay | None = None) -> str:
-    """Return the target of a block copy: the qcow2 file `path`, backed by `overlay.base_path`."""
-    disk = Element("disk", type="file")
-    SubElement(disk, "driver", name="qemu", type="qcow2")
+    """Return the target of a block copy: the disk `path`, backed by `overlay.base_path`.
+
+    Without `overlay`, QEMU ignores any base image that the target's header names.
+    """
+    disk = Element("disk", type=disk_type(path))
+    SubElement(disk, "driver", name="qemu", type=disk_format(path))
     disk.append(source_element(path))
-    if overlay is not None:
-        disk.append(_local_base(overlay))
+    disk.append(Element("backingStore") if overlay is None else _local_base(overlay))
     return to_xml(disk)
 
 
-def _local_sources(overlay: Overlay) -> tuple[Element, Element]:
-    return source_element(overlay.path), _local_base(overlay)
+def has_base(disk: Element) -> bool:
+    """Return whether QEMU reads parts of a disk from a base image."""
+    return disk.find("backingStore/source") is not None
 
 
-def _local_base(overlay: Overlay) -> Element:
+def base_element(path: str, format_: str) -> Element:
+    """Return the ``<backingStore>`` for a base image in the node's image store."""
     backing = Element("backingStore", type="file")
-    SubElement(backing, "format", type=overlay.base_format)
-    base = SubElement(backing, "source", file=overlay.base_path)
+    SubElement(backing, "format", type=format_)
+    base = SubElement(backing, "source", file=path)
     # Many domains share the base image, so libvirt must not change its owner.
     SubElement(base, "seclabel", model="dac", relabel="no")
     SubElement(backing, "backingStore")
     return backing
+
+
+def _local_sources(overlay: Overlay) -> tuple[Element, Element]:
+    if is_rbd(overlay.path):  # Ceph itself reads from the parent of a clone.
+        return source_element(overlay.path), Element("backingStore")
+    return source_element(overlay.path), _local_base(overlay)
+
+
+def _local_base(overlay: Overlay) -> Element:
+    return base_element(overlay.base_path, overlay.base_format)

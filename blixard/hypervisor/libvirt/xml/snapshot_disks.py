@@ -14,6 +14,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     volume_name,
 )
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 
 
 def set_disk_paths(snapshot: Element, paths: Mapping[str, str]) -> bool:
@@ -27,7 +28,7 @@ def set_disk_paths(snapshot: Element, paths: Mapping[str, str]) -> bool:
         if source is None or not (is_volume(disk) or target(disk) == ROOT_DISK):
             continue
         path = paths.get(volume_name(disk) if is_volume(disk) else "")
-        if path and path != source.get("file"):
+        if path and path != source_path(source):
             disk[list(disk).index(source)] = source_element(path)
             if is_shared(path) and (driver := disk.find("driver")) is not None:
                 driver.set("cache", CacheMode.NONE.value)

@@ -1,0 +1,100 @@
+"""Defines the interface of a storage driver, which stores the disks of one kind of pool.
+
+A disk is identified by its *path*: the absolute path of a qcow2 file, or ``rbd:CEPH_POOL/IMAGE``.
+Callers get paths from `blixard.hypervisor.host.layout`, and never open them. Every driver passes
+``tests/hypervisor/contract/test_storage.py``. `blixard.model.pool_drivers` declares what differs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Protocol
+
+from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter
+from blixard.hypervisor.contract.domain import Overlay
+
+BlockingRunner = Callable[[Callable[[], Any]], Awaitable[Any]]
+"""Runs a driver's blocking file operation in a thread, and may give up on a mount that hangs."""
+
+
+class StorageDriver(Protocol):
+    """Creates, measures, reads, writes and removes disks.
+
+    Every call that changes a disk is idempotent, and its result is durable on return. Unless a
+    method says otherwise, no guest may be using a disk that the method changes or opens.
+
+    Every method raises BlixardError: UNAVAILABLE if the storage does not respond,
+    RESOURCE_EXHAUSTED if it is full, and FAILED_PRECONDITION if a needed disk is missing.
+    """
+
+    async def exists(self, path: str) -> bool:
+        """Return whether a disk exists."""
+
+    async def size(self, path: str) -> int | None:
+        """Return a disk's virtual size in bytes; None if the disk does not exist."""
+
+    async def last_size(self, path: str, run: BlockingRunner) -> int | None:
+        """Like `size`, but cheap: the result may lack a change that another host has made."""
+
+    async def used_bytes(self, path: str) -> int:
+        """Return the space that a disk and its snapshots take up; 0 for a missing disk."""
+
+    async def create_volume(self, path: str, size_bytes: int) -> None:
+        """Create an empty disk without a base image. An existing disk is left unchanged."""
+
+    async def create_root_disk(self, overlay: Overlay) -> bool:
+        """Create a disk with the content of its base image, unless the disk exists.
+
+        Returns whether the disk was created. After an interruption, the disk can be smaller than
+        requested.
+        """
+
+    async def grow(self, path: str, size_bytes: int) -> None:
+        """Grow a disk, unless it is already as large. The new part reads as zeros."""
+
+    async def rename(self, path: str, target: str) -> None:
+        """Give a disk an unused path of the same kind in its pool."""
+
+    async def remove_volume(self, path: str) -> None:
+        """Remove a volume and its snapshots, if it exists."""
+
+    async def remove_root_disk(self, path: str) -> None:
+        """Remove a root disk in a pool, with its snapshots and its saved state, if it exists."""
+
+    async def remove_unused_bases(self, path: str, needed: Collection[str]) -> None:
+        """Remove the copies of base images that no disk in the pool of `path` depends on.
+
+        :param needed: the SHA-256 of each image to keep, because a disk may be about to use it.
+        """
+
+    def open_reader(self, path: str) -> AbstractAsyncContextManager[DiskReader]:
+        """Open a disk for copying. The reader's extents suffice for a copy onto zeros.
+
+        For a root disk, the extents also suffice for a copy onto the disk's base image.
+        """
+
+    def open_writer(
+        self, path: str, size_bytes: int, base: Overlay | None
+    ) -> AbstractAsyncContextManager[DiskWriter]:
+        """Implement `CheckpointBackend.write_disk`."""
+
+    async def create_snapshot(self, path: str, name: str) -> None:
+        """Take a snapshot of a disk, replacing any snapshot of that name."""
+
+    async def delete_snapshot(self, path: str, name: str) -> None:
+        """Delete a snapshot, if the disk exists and has it."""
+
+    async def revert_snapshot(self, path: str, name: str) -> None:
+        """Give a disk the content and the size of a snapshot. All snapshots are kept."""
+
+    async def save_state(
+        self, path: str, kind: str, epoch: int, content: bytes, run: BlockingRunner
+    ) -> None:
+        """Store data that another host needs in order to take over a root disk in a shared pool.
+
+        Older epochs of that kind are removed. The guest may be running.
+        """
+
+    async def load_state(self, path: str, kind: str) -> bytes:
+        """Return the data that was saved with the highest epoch; b'' if there is none."""

@@ -1,0 +1,132 @@
+"""The storage driver for the data directory and for directory pools: a qcow2 file per disk."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.fileio.qcow2 import Qcow2Header
+from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter
+from blixard.hypervisor.contract.domain import Overlay
+from blixard.hypervisor.contract.storage import BlockingRunner
+from blixard.hypervisor.disks import bitmap_files, changes, nbd, qemu_nbd, volume_files
+from blixard.hypervisor.disks.clone import allocated_bytes
+from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
+from blixard.hypervisor.disks.snapshot_ids import release_id
+from blixard.hypervisor.host.domain_dir import remove_storage
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
+from blixard.hypervisor.storage.copying import ExtentReader, data_extents
+from blixard.model.errors import BlixardError, Code
+
+
+class DirectoryDriver:
+    """Implements `StorageDriver`. A root disk is an overlay on the node's copy of its image."""
+
+    async def exists(self, path: str) -> bool:
+        with file_errors(f"examining {path}"):
+            return await in_thread(Path(path).exists)
+
+    async def size(self, path: str) -> int | None:
+        with file_errors(f"reading {path}"):
+            return await self.last_size(path, in_thread)
+
+    async def last_size(self, path: str, run: BlockingRunner) -> int | None:
+        header: Qcow2Header | None = await run(partial(read_header, Path(path)))
+        return None if header is None else header.size_bytes
+
+    async def used_bytes(self, path: str) -> int:
+        with file_errors(f"examining {path}"):
+            try:
+                return await in_thread(partial(allocated_bytes, Path(path)))
+            except FileNotFoundError:
+                return 0
+
+    async def create_volume(self, path: str, size_bytes: int) -> None:
+        await volume_files.create_volume(Path(path), size_bytes)
+
+    async def create_root_disk(self, overlay: Overlay) -> bool:
+        return await ensure_overlay(overlay)
+
+    async def grow(self, path: str, size_bytes: int) -> None:
+        if (current_bytes := await self.size(path)) is None:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} is missing")
+        if current_bytes < size_bytes:
+            await bitmap_files.drop(Path(path), bitmap_files.is_inconsistent)
+            await grow_overlay(Path(path), size_bytes)
+
+    async def rename(self, path: str, target: str) -> None:
+        with file_errors(f"renaming {path}"):
+            await in_thread(partial(_rename, Path(path), Path(target)))
+
+    async def remove_volume(self, path: str) -> None:
+        await in_thread(partial(volume_files.remove_volume, Path(path)))
+
+    async def remove_root_disk(self, path: str) -> None:
+        await remove_storage(str(Path(path).parent))
+
+    async def remove_unused_bases(self, path: str, needed: Collection[str]) -> None:
+        """Do nothing, because the base images are in the node's image store."""
+
+    @asynccontextmanager
+    async def open_reader(self, path: str) -> AsyncIterator[DiskReader]:
+        async with qemu_nbd.serve_disk(Path(path), (nbd.ALLOCATION,), "--read-only") as (client,):
+            header = await in_thread(partial(read_header, Path(path)))
+            base_bytes = client.size_bytes if header and header.backing_path else 0
+            yield ExtentReader(client, await data_extents(client), base_bytes=base_bytes)
+
+    def open_writer(
+        self, path: str, size_bytes: int, base: Overlay | None
+    ) -> AbstractAsyncContextManager[DiskWriter]:
+        return qemu_nbd.open_writer(Path(path), size_bytes, base)
+
+    async def create_snapshot(self, path: str, name: str) -> None:
+        await changes.create_snapshot(Path(path), name)
+
+    async def delete_snapshot(self, path: str, name: str) -> None:
+        await changes.delete_snapshot(Path(path), name)
+
+    async def revert_snapshot(self, path: str, name: str) -> None:
+        if name.isdecimal():
+            await in_thread(partial(release_id, Path(path), name))
+        await changes.revert_snapshot(Path(path), name)
+
+    async def save_state(
+        self, path: str, kind: str, epoch: int, content: bytes, run: BlockingRunner
+    ) -> None:
+        directory = Path(path).parent
+
+        def write() -> None:
+            make_directory(directory)
+            write_private(directory / f"{kind}-{epoch}.state", content)
+            for older_epoch, file in _state_files(directory, kind).items():
+                if older_epoch < epoch:
+                    file.unlink(missing_ok=True)
+
+        await run(write)
+
+    async def load_state(self, path: str, kind: str) -> bytes:
+        def read() -> bytes:
+            files = _state_files(Path(path).parent, kind)
+            return files[max(files)].read_bytes() if files else b""
+
+        with file_errors(f"reading the saved state of {path}"):
+            return await in_thread(read)
+
+
+def _rename(path: Path, target: Path) -> None:
+    if not target.exists():
+        make_directory(target.parent)
+        path.rename(target)
+    elif path.exists():
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {target} already exists")
+    sync_directory(target.parent)
+
+
+def _state_files(directory: Path, kind: str) -> dict[int, Path]:
+    """Return the files of one kind of state, by epoch."""
+    files = {file.stem.partition("-")[2]: file for file in directory.glob(f"{kind}-*.state")}
+    return {int(epoch): file for epoch, file in files.items() if epoch.isdecimal()}
