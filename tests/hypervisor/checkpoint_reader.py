@@ -12,6 +12,7 @@ from blixard.hypervisor.contract.backend import ACTIVE_STATES, Backend, Domain
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, CheckpointExport, DiskReader
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.rbd_names import is_rbd
 from tests.hypervisor.hosts import Host, LibvirtHost, qemu_io
 
 
@@ -32,7 +33,8 @@ async def write_as_guest(
         await asyncio.to_thread(qemu_io, path, command)
         return
     root = ElementTree.fromstring(await asyncio.to_thread(host.virsh, "dumpxml", domain.uuid))
-    (alias,) = root.iterfind(f"devices/disk/source[@file='{path}']/../alias")
+    source = f"@name='{path.removeprefix('rbd:')}'" if is_rbd(path) else f"@file='{path}'"
+    (alias,) = root.iterfind(f"devices/disk/source[{source}]/../alias")
     line = f'qemu-io -d /machine/peripheral/{alias.get("name")}/virtio-backend "{command}"'
     output = await asyncio.to_thread(host.virsh, "qemu-monitor-command", "--hmp", domain.uuid, line)
     assert "fail" not in output.lower(), output

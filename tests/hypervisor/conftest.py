@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model.errors import BlixardError
 from tests.hypervisor.hosts import (
     LIBVIRT_URI,
@@ -18,6 +19,8 @@ from tests.hypervisor.hosts import (
     guest_directory,
     remove_guest_directory,
 )
+from tests.hypervisor.rbd_disks import RbdPool, own_rbd_pool
+from tests.support.storage.ceph import Ceph
 from tests.system.faults.environment import Unable
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 from tests.system.faults.libvirt_host import libvirt_host as namespaces
@@ -73,6 +76,13 @@ async def libvirt_host() -> AsyncIterator[LibvirtHost]:
         await host.clean_up()
     finally:
         remove_guest_directory(root)
+
+
+@pytest.fixture
+def pool(ceph: Ceph, rbd_pool: CephConnection) -> Iterator[RbdPool]:
+    """An empty RBD pool."""
+    with own_rbd_pool(ceph, rbd_pool) as own:
+        yield own
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,82 @@
+"""What only the RBD driver does: sharing base images, and leaving other images alone."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.hypervisor.contract.domain import Overlay
+from blixard.hypervisor.storage.rbd import RbdDriver
+from blixard.model.errors import BlixardError
+from tests.hypervisor.hosts import guest_directory
+from tests.hypervisor.rbd_disks import RbdPool, own_rbd_pool
+
+pytestmark = pytest.mark.long
+
+SHA256, MIB = "ab" * 32, 1 << 20
+
+
+@pytest.fixture
+def image() -> Iterator[Path]:
+    root = guest_directory()
+    (root / SHA256).write_bytes(b"\xee" * (MIB + 100))
+    yield root / SHA256
+    shutil.rmtree(root)
+
+
+def driver_for(pool: RbdPool) -> RbdDriver:
+    driver = RbdDriver()
+    driver.use_pools(pool.find_connection)
+    return driver
+
+
+def overlay_in(pool: RbdPool, image: Path) -> Overlay:
+    path = str(pool.layout.root_disk(str(uuid.uuid4())))
+    return Overlay(path=path, base_path=str(image), base_format="raw", size_bytes=2 * MIB)
+
+
+async def test_nodes_share_one_base_image_until_its_last_clone_is_gone(
+    pool: RbdPool, image: Path
+) -> None:
+    overlays, driver = [overlay_in(pool, image) for _ in range(3)], driver_for(pool)
+    await asyncio.gather(*(driver_for(pool).create_root_disk(overlay) for overlay in overlays))
+    assert [name for name in pool.images() if not name.startswith("vm-")] == [f"base-{SHA256}"]
+
+    for overlay in overlays:
+        assert pool.read(overlay.path) == image.read_bytes().ljust(2 * MIB, b"\0")
+        await driver.remove_unused_bases(overlay.path, ())
+        await driver.remove_root_disk(overlay.path)
+    await driver.remove_unused_bases(overlays[0].path, {SHA256})
+    assert pool.images() == [f"base-{SHA256}"]
+
+    interrupted_upload = driver.image(overlays[0].path).sibling("base", f"{SHA256}.0123abcd")
+    await interrupted_upload.create(MIB)
+    await driver.remove_unused_bases(overlays[0].path, ())
+    assert pool.images() == []
+
+
+async def test_images_of_other_clusters_and_programs_are_left_alone(
+    pool: RbdPool, rbd_pool: CephConnection, image: Path
+) -> None:
+    driver, foreign = driver_for(pool), f"{rbd_pool.pool}/vm-100-disk-0"
+    pool.ceph.rbd("create", "--size=1M", foreign)
+    with own_rbd_pool(pool.ceph, rbd_pool) as other:
+        theirs = overlay_in(other, image)
+        await driver_for(other).create_root_disk(theirs)
+        await driver_for(other).remove_root_disk(theirs.path)
+        await driver_for(other).create_volume(theirs.path, MIB)
+        images = other.images()
+
+        await driver.remove_unused_bases(overlay_in(pool, image).path, ())
+        with pytest.raises(BlixardError, match="not in an RBD pool of this cluster"):
+            await driver.remove_volume(theirs.path)
+        with pytest.raises(BlixardError, match="not an RBD image of Blixard"):
+            await driver.remove_volume(f"rbd:{foreign}")
+        assert (len(images), other.images()) == (2, images)
+    pool.ceph.rbd("rm", "--no-progress", foreign)  # fails if the image is gone
