@@ -56,8 +56,14 @@ class VolumeFiles:
 
         :param with_shared: include shared pools. Only for a volume that no longer exists.
         """
+        paths = self._pools.paths
         layouts = await self._pools.available_layouts(with_shared=with_shared)
-        for layout in (self._pools.paths.data, *layouts):
+        rbd_layouts = [
+            paths.disk_layout(name)
+            for name, pool in paths.state.pools.items()
+            if with_shared and pool.spec.is_rbd and not await self._pools.blocker([name])
+        ]
+        for layout in (paths.data, *layouts, *rbd_layouts):
             await self._serial.run(uuid, self._backend.remove_volume(str(layout.volume(uuid))))
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:

@@ -7,6 +7,9 @@ volume without its file. The staging directory has a marker file for each volume
 volumes can be removed if the VM is never created. A root disk in a storage pool has a marker too,
 and a second staging directory in that pool. A marker holds the directory of the disk's pool, and is
 empty for the data directory.
+
+A disk in an RBD pool has a marker with the disk's path. The caller renames or removes that disk
+through its storage driver, before it calls `hand_over` or `discard`.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from blixard.hypervisor.host.files import (
     remove_directory,
     write_private,
 )
-from blixard.hypervisor.host.layout import Layout, VmFiles
+from blixard.hypervisor.host.layout import Layout, RbdLayout, VmFiles
 
 STALE_SECONDS = 600.0
 """The age at which a complete staging directory counts as stale.
@@ -35,6 +38,7 @@ files must be kept while that command may still be applied, which is no longer t
 """
 _PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
 _ROOT_MARKER = "root.pool"
+_IMAGE_SUFFIX, _ROOT_IMAGE = ".image", "root"
 
 
 class Staging:
@@ -48,19 +52,31 @@ class Staging:
         self.files = VmFiles(vms / f"{_PREFIX}{id_}")
         self._layout = Layout(vms.parent)
 
-    def add_root_disk(self, pool: Layout) -> Path:
+    def add_root_disk(self, pool: Layout | RbdLayout) -> Path:
         """Record the root disk's pool or data directory, and return the path to write it to."""
+        if isinstance(pool, RbdLayout):
+            return self._add_image(_ROOT_IMAGE, pool.root_disk(self.files.directory.name))
         if pool.vms != self._layout.vms:
             self._write_marker(self.files.directory / _ROOT_MARKER, pool)
         files = pool.vm(self.files.directory.name)
         make_directory(files.directory)
         return files.disk
 
-    def add_volume(self, uuid: str, pool: Layout | None = None) -> Path:
+    def add_volume(self, uuid: str, pool: Layout | RbdLayout | None = None) -> Path:
         """Record a volume, and return the path to write it to."""
+        if isinstance(pool, RbdLayout):
+            return self._add_image(uuid, pool.volume(uuid))
         self._write_marker(self._volume_marker(uuid), pool or self._layout)
         make_directory(self._volume_path(uuid).parent)
         return partial_path(self._volume_path(uuid))
+
+    def root_image(self) -> str:
+        """Return the path of the staged root disk if it is in an RBD pool; otherwise ''."""
+        return self._images().get(_ROOT_IMAGE, "")
+
+    def volume_images(self) -> dict[str, str]:
+        """Return the paths of the staged volumes in RBD pools, by UUID."""
+        return {key: path for key, path in self._images().items() if key != _ROOT_IMAGE}
 
     def uses(self, pool: Layout) -> bool:
         """Return whether a disk is staged in a pool. Does not touch the pool."""
@@ -105,6 +121,8 @@ class Staging:
             (self.files.directory / _ROOT_MARKER).unlink()
         for uuid in self._volumes(self.files):
             self._volume_marker(uuid).unlink()
+        for key in self._images():
+            (self.files.directory / f"{key}{_IMAGE_SUFFIX}").unlink()
         self.files.directory.rename(vm_files.directory)
         sync_directory(vm_files.directory.parent)
 
@@ -112,6 +130,14 @@ class Staging:
         """Return whether the VM's directory came from this restore."""
         marker = vm_files.directory / _COMPLETE_MARKER
         return marker.exists() and marker.read_bytes() == self.id.encode()
+
+    def _add_image(self, key: str, path: Path) -> Path:
+        write_private(self.files.directory / f"{key}{_IMAGE_SUFFIX}", bytes(path))
+        return path
+
+    def _images(self) -> dict[str, str]:
+        markers = self.files.directory.glob(f"*{_IMAGE_SUFFIX}")
+        return {marker.stem: marker.read_text() for marker in markers}
 
     def _pool_directory(self) -> Path | None:
         pool = self._read_marker(self.files.directory / _ROOT_MARKER)

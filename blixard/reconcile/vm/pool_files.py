@@ -61,17 +61,17 @@ async def remove_copy(ports: ReconcilePorts, disk: StoredDisk, pool: str) -> Non
     if pool and not disk.ref.volume:
         driver = ports.backend.storage(path)
         await driver.remove_root_disk(path)
-        await driver.remove_unused_bases(path, _images_to_keep(ports.state(), pool, disk))
+        await driver.remove_unused_bases(path, images_to_keep(ports.state(), pool, disk.ref.uuid))
     else:
         await ports.backend.remove_volume(path)
 
 
-def _images_to_keep(state: ClusterState, pool: str, removed: StoredDisk) -> set[str]:
+def images_to_keep(state: ClusterState, pool: str, removed_uuid: str = "") -> set[str]:
     """Return the images of the other VMs in a pool, whose root disks may not exist yet."""
     return {
         vm.image_sha256
         for vm in state.vms.values()
-        if vm.location.pool == pool and vm.uuid != removed.ref.uuid and not vm.deleting
+        if vm.location.pool == pool and vm.uuid != removed_uuid and not vm.deleting
         if not vm.location.turn  # A root disk that has moved is complete without the image.
     }
 

@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import VmRestored
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.pool_files import images_to_keep
 from blixard.state.pools.disks import root_disk
 
 
@@ -31,6 +32,8 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
     with file_errors("cannot move the restored files into place"):
         if has_pool and await in_thread(staging.is_awaiting_handover):
             await ports.backend.undefine(record.uuid, str(files.directory))
+            if staged := await in_thread(staging.root_image):
+                await _install_root_image(ports, record, staged)
             await in_thread(partial(staging.hand_over, files))
         complete = await in_thread(partial(staging.was_handed_over, files))
     if not complete and not record.deleting:
@@ -42,3 +45,12 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
     for uuid in restoring.volumes:
         await ports.volumes.discard(uuid, with_shared=restoring.host_is_off is not True)
     await ports.propose(VmRestored(uuid=record.uuid))
+
+
+async def _install_root_image(ports: ReconcilePorts, record: VmRecord, staged: str) -> None:
+    """Replace the root disk in an RBD pool with the staged disk, unless that has been done."""
+    disk, driver = str(ports.pools.paths.files(record).disk), ports.backend.storage(staged)
+    if await driver.exists(staged):
+        await driver.remove_root_disk(disk)
+    await driver.rename(staged, disk)
+    await driver.remove_unused_bases(disk, images_to_keep(ports.state(), record.location.pool))

@@ -17,6 +17,7 @@ from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
+from blixard.state.pools.capabilities import snapshot_clone_blocker
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
 from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.snapshots import find_snapshot
@@ -52,6 +53,8 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     creation = new_vm.plan_create(state, complete_request, draft, source.node)
     assert isinstance(creation.body, c.CreateVm)
     vm = creation.body.vm
+    if desired.from_snapshot and (reason := snapshot_clone_blocker(state, source, vm.spec.pool)):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="from_snapshot")
     text = vm.spec.network_config
     if "network_config" not in desired.given:
         text = nics.replace_macs(text, source.spec.nics, vm.spec.nics)

@@ -244,8 +244,8 @@ async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestoreP
         record is not None and pool in {record.location.pool, record.location.obsolete}
     ):
         return
-    disk = node_ctx.disk_paths.layout(pool).vm(restore_plan.uuid).disk
-    if await in_thread(disk.exists):
+    disk = str(node_ctx.disk_paths.disk_layout(pool).root_disk(restore_plan.uuid))
+    if await node_ctx.hypervisor().storage(disk).exists(disk):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"pool {pool} still has a disk of this VM: move {disk} away, or choose another pool",

@@ -38,6 +38,7 @@ from blixard.model.pool import describe_pool
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
+from blixard.services.backup.staged_images import discard_images
 from blixard.services.base.node_context import NodeContext
 from blixard.state.pools.disks import problem_on
 
@@ -93,7 +94,11 @@ class RestoreWriter:
             await self._check_space(pool, size)
 
     async def _check_space(self, pool: str, needed_bytes: int) -> None:
-        free = await _run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
+        record = self._paths.state.pools.get(pool)
+        if record is None or record.spec.capabilities.files:
+            free = await _run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
+        else:
+            free = record.reports[self._node_ctx.node].free_mib * MIB
         # Refuse a restore that does not fit, because a full disk would pause the guests that run on
         # this node.
         if needed_bytes > free:
@@ -138,7 +143,9 @@ class RestoreWriter:
         :param volumes: the UUIDs of the restored volumes.
         """
         body, (root_pool, *pools) = self._body, self._pools
-        disk = await _run_file_io(partial(staging.add_root_disk, self._paths.layout(root_pool)))
+        disk = await _run_file_io(
+            partial(staging.add_root_disk, self._paths.disk_layout(root_pool))
+        )
         await self._write_disk(disk, body.root, self._overlay(disk))
         for uuid, volume, pool in zip(volumes, body.volumes, pools, strict=True):
             await self.write_volume(staging, uuid, volume.content, pool)
@@ -157,13 +164,13 @@ class RestoreWriter:
         self, staging: Staging, uuid: str, content: StoredContent, pool: str
     ) -> None:
         """Write one of the backup's volumes, as the volume with that UUID."""
-        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.layout(pool)))
+        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.disk_layout(pool)))
         await self._write_disk(path, content, None)
 
     async def write_root_as_volume(self, staging: Staging, uuid: str, pool: str) -> None:
         """Write the root disk, merged with its image, as the volume with that UUID."""
         stored = await self.import_image()
-        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.layout(pool)))
+        path = await _run_file_io(partial(staging.add_volume, uuid, self._paths.disk_layout(pool)))
         async with self._node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             await self._node_ctx.hypervisor().create_volume_from_image(self._overlay(path))
         await self._write_disk(path, self._body.root, None, prefilled=True)
@@ -249,6 +256,7 @@ async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator
     finally:
         _restores_in_progress.discard(staging_id)
         if not stage.may_be_committed:
+            await discard_images(node_ctx, stage.staging)
             await _run_file_io(stage.staging.discard)
 
 
@@ -266,10 +274,12 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
         node_ctx.disk_paths.layout(name)
         for name, pool in state.pools.items()
         if pool.spec.includes(node_ctx.node) and problem_on(pool, node_ctx.node)
+        if pool.spec.capabilities.files
     ]
     for staging in stale:
         awaits_pool = await _run_file_io(partial(any, map(staging.uses, unavailable)))
         if staging.id not in referenced_ids and not awaits_pool:
+            await discard_images(node_ctx, staging, volumes)
             await _run_file_io(partial(staging.discard, volumes))
             _log.info("removed the files of an interrupted restore", id=staging.id)
 

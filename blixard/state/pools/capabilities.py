@@ -34,3 +34,19 @@ def pool_that_drops_snapshots(state: ClusterState, disk: StoredDisk) -> str:
         if not capabilities_of(state, pool).movable_snapshots:
             return pool
     return ""
+
+
+def snapshot_clone_blocker(state: ClusterState, source: VmRecord, pool: str) -> str:
+    """Return why a snapshot of `source` cannot be cloned into `pool`, or ''.
+
+    A snapshot inside a file can be copied only to another file.
+    """
+    are_files = {
+        capabilities_of(state, disk.location.pool).files for disk in disks_of(state, source)
+    }
+    if True not in are_files or (are_files == {True} and capabilities_of(state, pool).files):
+        return ""
+    return (
+        f"VM {source.name} has disks in a directory, whose snapshots cannot be cloned together "
+        "with disks in an RBD pool: clone the VM without a snapshot"
+    )

@@ -38,8 +38,8 @@ from blixard.state.vm.clones import plain_copy_blocker
 from tests.scheduler.exclusions.scenario import NAME, Scenario, require_no
 
 
-def take_snapshot(s: Scenario) -> None:
-    s.commit(c.CreateVmSnapshot(uuid=NAME, expect_revision=s.vm.revision, name="before"))
+def take_snapshot(s: Scenario, **options: Any) -> None:
+    s.commit(c.CreateVmSnapshot(uuid=NAME, expect_revision=s.vm.revision, name="before", **options))
     ready = replace(s.vm.kept_snapshots[-1], state=SnapshotState.READY)
     s.commit(c.ReportVmSnapshot(uuid=NAME, seen=SnapshotState.CREATING, snapshot=ready))
 
@@ -47,6 +47,20 @@ def take_snapshot(s: Scenario) -> None:
 def start(s: Scenario) -> None:
     s.update(DesiredState.STARTED)
     s.report(state=VmState.RUNNING, boot_revision=s.vm.config_revision)
+
+
+def snapshot_running_guest(s: Scenario, **options: Any) -> None:
+    start(s)
+    take_snapshot(s, **options)
+
+
+def clone_snapshot_into_rbd_pool(s: Scenario) -> None:
+    if not s.vm.location.pool:  # In the other order, the VM begins in the RBD pool.
+        s.move("rbd")
+    take_snapshot(s)
+    spec, given = VmSpec(name="copy", pool="rbd"), frozenset({"pool"})
+    desired = DesiredVm(spec=spec, given=given, state=DesiredState.STOPPED, clone_of=NAME)
+    plan_vm(s.state, replace(desired, from_snapshot="before"))
 
 
 def attach(s: Scenario, *, read_only: bool = False) -> None:
@@ -119,6 +133,11 @@ FEATURES: dict[str, Callable[[Scenario], object]] = {
     "a local pool": lambda s: s.move("local"),
     "disks in several pools": lambda s: s.move("local", with_volume=False),
     "a shared pool": lambda s: s.move("shared"),
+    "an RBD pool": lambda s: s.move("rbd"),
+    "moving a disk into or out of an RBD pool": lambda s: s.update(pool="rbd"),
+    "snapshots with memory": snapshot_running_guest,
+    "a directory": lambda s: s.move("local"),
+    "cloning a snapshot into an RBD pool": clone_snapshot_into_rbd_pool,
     "local and shared disks": lambda s: s.move("shared", with_volume=False),
     "image streaming": stream,
     "cloning": clone,

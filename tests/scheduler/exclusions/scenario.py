@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolRecord, PoolReport, PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
@@ -32,6 +33,11 @@ from blixard.state.tables import vms as vm_table
 from tests.support.clusters.in_process_hosts import IMAGE, Hosts
 
 NAME = "web1"
+POOLS = (
+    PoolSpec(name="local", path="/local"),
+    PoolSpec(name="shared", path="/shared", shared=True),
+    PoolSpec(name="rbd", shared=True, driver=PoolDriver.RBD, ceph_pool="vms"),
+)
 
 
 def require_no(blocker: str) -> None:
@@ -50,8 +56,8 @@ class Scenario:
         nodes, pools = self.state.nodes, self.state.pools
         for name, node in self.state.nodes.items():
             nodes = nodes.insert(name, replace(node, nat_subnet="10.9.0.0/24"))
-        for name in ("local", "shared"):
-            spec = PoolSpec(name=name, path=f"/{name}", shared=name == "shared")
+        for spec in POOLS:
+            name = spec.name
             reports = dict.fromkeys(nodes, PoolReport(token=name, size_mib=999, free_mib=999))
             pool = PoolRecord(spec=spec, id=name, reports=reports, verified=tuple(nodes))
             pools = pools.insert(name, pool)

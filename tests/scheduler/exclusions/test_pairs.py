@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.model.errors import BlixardError
-from tests.scheduler.exclusions.features import FEATURES
+from tests.scheduler.exclusions.features import FEATURES, snapshot_running_guest
 from tests.scheduler.exclusions.scenario import Scenario
 
 TABLE = Path(__file__).parents[3] / "scripts/manual/exclusions.toml"
@@ -41,3 +41,9 @@ def test_pair(scenario: Scenario, first: str, second: str, message: str) -> None
             FEATURES[second](scenario)
     else:
         FEATURES[second](scenario)
+
+
+def test_rbd_pool_takes_snapshots_without_memory(scenario: Scenario) -> None:
+    scenario.move("rbd")
+    snapshot_running_guest(scenario, disk_only=True)
+    assert scenario.vm.snapshot_scope("before").disk_only
