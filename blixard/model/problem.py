@@ -36,6 +36,7 @@ class ProblemKind(StrEnum):
     NETWORK_UNAVAILABLE = "network_unavailable"
     POOL_UNAVAILABLE = "pool_unavailable"
     POOL_UNSAFE_FOR_HA = "pool_unsafe_for_ha"
+    POOL_DEGRADED = "pool_degraded"
     POOL_SPACE_LOW = "pool_space_low"
     IMAGE_DAMAGED = "image_damaged"
     HA_DISARMED = "ha_disarmed"

@@ -13,11 +13,12 @@ _PRIVATE_KEY = re.compile(
     r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\Z)", re.DOTALL
 )
 _AGE_KEY = re.compile(r"AGE-SECRET-KEY-[A-Z0-9-]+")
+_CEPH_KEY = re.compile(r"(?<![A-Za-z0-9+/])AQ[A-D][A-Za-z0-9+/]{35}==")
 _URL_PASSWORD = re.compile(r'(://[^\s/:"]*:)[^\s/"]+(?=@)')
 # The query of a presigned URL is a credential.
 _URL_QUERY = re.compile(r"""(https?://[^\s?"]{1,2048}\?)[^\s"'\\]+""")
 _SECRET_KEY_PARTS = ("token", "secret", "password", "passwd", "passphrase", "user_data", "userdata")
-_SECRET_KEYS = ("authorization", "cookie", "set_cookie", "private_key", "key_pem")
+_SECRET_KEYS = ("authorization", "cookie", "set_cookie", "private_key", "key_pem", "ceph_key")
 # Keys that contain one of the words above but hold no secret.
 _NON_SECRET_KEYS = ("token_id", "token_name", "tokens_total")
 
@@ -48,6 +49,7 @@ def redact_text(text: str) -> str:
     text = _URL_PASSWORD.sub(rf"\1{REDACTED}", text)
     text = _URL_QUERY.sub(rf"\1{REDACTED}", text)
     text = _AGE_KEY.sub(REDACTED, text)
+    text = _CEPH_KEY.sub(REDACTED, text)
     return _PRIVATE_KEY.sub(REDACTED, text)
 
 

@@ -11,9 +11,10 @@ from blixard.cli.base.completion import node_names, pool_names
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
-from blixard.cli.base.values import mapping, size_mib
+from blixard.cli.base.values import mapping, size_mib, text_file
 from blixard.model.errors import invalid
 from blixard.model.pool import Pool, PoolFencing, PoolNode, PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 from blixard.model.syntax.sizes import format_bytes, format_mib
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the pool.")]
@@ -50,6 +51,26 @@ PlainDirectory = Annotated[
         show_default=False,
     ),
 ]
+CephMonitors = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--ceph-monitor",
+        metavar="HOST[:PORT]",
+        help="Address of a Ceph monitor. Can be repeated, or be a list with commas.",
+    ),
+]
+CephUser = Annotated[
+    str | None, typer.Option(metavar="NAME", help="Ceph user, such as client.blixard.")
+]
+CephKey = Annotated[
+    str | None,
+    typer.Option(
+        "--ceph-key-file",
+        metavar="FILE",
+        parser=text_file,
+        help="File with the Ceph user's key or keyring; - is standard input.",
+    ),
+]
 
 
 @command("pool create")
@@ -58,8 +79,12 @@ async def create(
     name: NewName,
     path: Annotated[
         str,
-        typer.Option("--path", metavar="DIRECTORY", help="Mount point of the pool on each node."),
-    ],
+        typer.Option(
+            "--path",
+            metavar="DIRECTORY",
+            help="Mount point of the pool on each node. Required for a directory pool.",
+        ),
+    ] = "",
     shared: Annotated[
         bool, typer.Option("--shared", help="All nodes see the same files, as on NFS or CephFS.")
     ] = False,
@@ -67,17 +92,33 @@ async def create(
     tenant: Tenant = None,
     quota: Quotas = None,
     plain_directory: PlainDirectory = None,
+    driver: Annotated[
+        PoolDriver, typer.Option(help="Store the disks as files, or as RBD images in Ceph.")
+    ] = PoolDriver.DIRECTORY,
+    ceph_monitor: CephMonitors = None,
+    ceph_pool: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Name of the pool in Ceph.")
+    ] = None,
+    ceph_user: CephUser = None,
+    ceph_key: CephKey = None,
 ) -> None:
-    """Create a storage pool on a mounted file system.
+    """Create a storage pool on a mounted file system, or on an existing Ceph cluster.
 
     Examples:
         blixard pool create fast --path /mnt/nvme --node node1 --node node2
         blixard pool create nas --path /mnt/nas --shared --quota acme=500GiB
+        blixard pool create ceph --driver rbd --ceph-monitor 192.0.2.1,192.0.2.2 \\
+        --ceph-pool vms --ceph-user blixard --ceph-key-file ceph.key
     """
     given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
+    given |= _given_connection(ceph_monitor, ceph_pool=ceph_pool, ceph_user=ceph_user)
+    if driver is not PoolDriver.DIRECTORY:
+        given["driver"] = driver
+    elif not (path or ceph_monitor or ceph_pool):
+        raise invalid("", "give --path for a directory pool, or --driver rbd")
     # The shell's completion appends a slash to a directory.
     spec = PoolSpec(name=name, path=path.rstrip("/") or path, shared=shared, **given)
-    reply = await session.client.set_pool(spec, create_only=True)
+    reply = await session.client.set_pool(spec, create_only=True, ceph_key=_key(ceph_key))
     session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is created"))
 
 
@@ -89,17 +130,24 @@ async def update(
     tenant: Tenant = None,
     quota: Quotas = None,
     plain_directory: PlainDirectory = None,
+    ceph_monitor: CephMonitors = None,
+    ceph_user: CephUser = None,
+    ceph_key: CephKey = None,
 ) -> None:
-    """Change the nodes, the tenant or the quotas of a pool.
+    """Change the nodes, the tenant, the quotas or the Ceph connection of a pool.
 
     Examples:
         blixard pool update nas --quota acme=1TiB --quota '*=100GiB'
+        blixard pool update ceph --ceph-key-file new.key
     """
     given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
-    if not given:
+    given |= _given_connection(ceph_monitor, ceph_user=ceph_user)
+    if not given and ceph_key is None:
         raise invalid("", "nothing to change: give at least one option")
     await session.client.pool(name)  # a misspelled name must not create a pool
-    reply = await session.client.set_pool(PoolSpec(name=name, **given), fields=given)
+    reply = await session.client.set_pool(
+        PoolSpec(name=name, **given), fields=given or ["name"], ceph_key=_key(ceph_key)
+    )
     status = "updated" if reply.changed else "unchanged"
     session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is {status}"))
 
@@ -153,6 +201,18 @@ def _given(nodes: list[str] | None, quotas: list[str] | None, **values: object) 
     return {field: value for field, value in values.items() if value is not None}
 
 
+def _given_connection(monitors: list[str] | None, **names: str | None) -> dict[str, Any]:
+    addresses = tuple(",".join(monitors or ()).replace(",", " ").split())
+    return {field: value for field, value in {"ceph_monitors": addresses, **names}.items() if value}
+
+
+def _key(text: str | None) -> str:
+    """Refuse an empty file, which the API would take as a request to keep the stored key."""
+    if text is not None and not text.strip():
+        raise invalid("", "the file of --ceph-key-file is empty")
+    return text or ""
+
+
 def _result(pool: Pool | None, summary: str) -> str:
     nodes = pool.nodes if pool else ()
     problems = (f"not available on {node.node}: {node.problem}" for node in nodes if node.problem)
@@ -167,8 +227,8 @@ def _mount_notes(nodes: tuple[PoolNode, ...]) -> Iterator[str]:
             notes.setdefault((f"fencing is {node.fencing}", node.fencing_reason), []).append(
                 node.node
             )
-        if node.advice:
-            notes.setdefault(("warning", node.advice), []).append(node.node)
+        for warning in filter(None, (node.advice, node.warning)):
+            notes.setdefault(("warning", warning), []).append(node.node)
     for (label, text), names in notes.items():
         yield f"{label} on {', '.join(names)}: {text}"
 
@@ -181,13 +241,16 @@ def _fencing(*nodes: PoolNode) -> str:
 
 
 def _kind(spec: PoolSpec) -> str:
+    if spec.is_rbd:
+        return "rbd"
     return "shared" if spec.shared else "local"
 
 
 def _row(pool: Pool) -> tuple[str, ...]:
     available = f"{sum(not node.problem for node in pool.nodes)} of {len(pool.nodes)} nodes"
     spec = pool.spec
-    return spec.name, _kind(spec), spec.path, available, str(pool.disks), _fencing(*pool.nodes)
+    path = spec.ceph_pool or spec.path
+    return spec.name, _kind(spec), path, available, str(pool.disks), _fencing(*pool.nodes)
 
 
 def _sizes(sizes_mib: dict[str, int]) -> str:
@@ -206,6 +269,10 @@ def _details(pool: Pool) -> str:
         ("name", spec.name),
         ("kind", _kind(spec)),
         ("path", spec.path),
+        ("Ceph monitors", ", ".join(spec.ceph_monitors or ())),
+        ("Ceph pool", spec.ceph_pool or ""),
+        ("Ceph user", spec.ceph_user or ""),
+        ("fencing", _fencing(*pool.nodes) if spec.is_rbd else ""),
         ("tenant", spec.tenant),
         ("disks", str(pool.disks)),
         ("used", _sizes(pool.used_mib)),

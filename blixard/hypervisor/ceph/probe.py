@@ -20,7 +20,6 @@ _WARNINGS = {
     "OSD_FULL": "Ceph is full, so guests wait for their writes: add an OSD, or delete data",
     "PG_AVAILABILITY": "some of Ceph's data is unavailable, so guests may stall",
     "SLOW_OPS": "Ceph is slow, so guests may stall",
-    "OSD_NEARFULL": "Ceph is nearly full: add an OSD, or delete data",
 }
 """The health checks of Ceph that affect guests, most severe first."""
 
@@ -58,9 +57,7 @@ def parse_status(status: dict[str, Any], pool: dict[str, Any]) -> PoolStatus:
     """Combine the output of ``ceph status`` with a pool's entry in ``ceph df detail``."""
     stats, checks = pool["stats"], status["health"]["checks"]
     stored, free = stats["stored"], stats["max_avail"]
-    warnings = [
-        f"{text} (see 'ceph health detail')" for check, text in _WARNINGS.items() if check in checks
-    ]
+    warnings = [text for check, text in _WARNINGS.items() if check in checks]
     if quota := stats.get("quota_bytes"):
         free = min(free, max(quota - stored, 0))
     if 0 < (quota or 0) <= stored or 0 < stats.get("quota_objects", 0) <= stats["objects"]:

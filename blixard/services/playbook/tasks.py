@@ -88,6 +88,9 @@ class _PlayBuilder:
         for name in self._names(Section.POOLS):
             options = spec_options(state.pools[name].spec)
             options.pop("quotas", None)  # see _add_restrictions
+            if state.pools[name].spec.is_rbd:
+                description = f"the Ceph key of pool {name}"
+                options["ceph_key"] = self._variable(f"pool_{name}_ceph_key", description)
             self._add(f"Pool {name}", "pool", options)
         for name in self._names(Section.NETWORKS):
             options = spec_options(state.networks[name].spec)

@@ -43,6 +43,7 @@ def pools(facts: Facts) -> Iterator[Problem]:
             nodes = [node for node in pool.reports if not unreachable_since(state, node)]
             yield from _unavailable(facts, pool, nodes, in_use)
             yield from _unsafe(facts, pool, nodes, has_ha_vms=pool.spec.name in ha_pools)
+            yield from _degraded(facts, pool, nodes)
             yield from _low_space(facts, pool, nodes)
 
 
@@ -54,15 +55,16 @@ def _unavailable(
     if not reasons:
         return
     has_disks = any((name, node) in in_use for node in reasons)
+    repair = "mount or repair the pool's file system there"
+    if pool.spec.is_rbd:
+        repair = "repair Ceph or the network to Ceph"
     yield Problem(
         kind=ProblemKind.POOL_UNAVAILABLE,
         subject=f"pool/{name}",
         severity=Severity.CRITICAL if has_disks else Severity.WARNING,
         summary=f"pool {name} is unavailable on {join_names(reasons)}",
         detail=join_reasons(reasons),
-        remedy=facts.privileged(
-            f"mount or repair the pool's file system there, then check 'blixard pool show {name}'"
-        ),
+        remedy=facts.privileged(f"{repair}, then check 'blixard pool show {name}'"),
         tenant=pool.spec.tenant,
     )
 
@@ -87,7 +89,21 @@ def _unsafe(
         )
 
 
+def _degraded(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Problem]:
+    if warnings := {node: text for node in nodes if (text := pool.reports[node].warning)}:
+        yield Problem(
+            kind=ProblemKind.POOL_DEGRADED,
+            subject=f"pool/{pool.spec.name}",
+            severity=Severity.CRITICAL,
+            summary=f"guests may stall in pool {pool.spec.name}",
+            detail=join_reasons(warnings),
+            remedy=facts.privileged("run 'ceph health detail', and repair Ceph"),
+            tenant=pool.spec.tenant,
+        )
+
+
 def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Problem]:
+    storage = "the Ceph pool" if pool.spec.is_rbd else "the file system"
     if low := {
         node: free
         for node in nodes
@@ -99,7 +115,7 @@ def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Pro
             severity=Severity.WARNING,
             summary=f"pool {pool.spec.name} is nearly full",
             detail=join_reasons(low),
-            remedy=facts.privileged("enlarge the file system, or move disks to another pool"),
+            remedy=facts.privileged(f"enlarge {storage}, or move disks to another pool"),
             tenant=pool.spec.tenant,
         )
 

@@ -1,11 +1,12 @@
 // The dialogs that create, change and delete a storage pool.
 
 import { useState } from "preact/hooks";
-import { ChangeDialog, Checkbox, Plan, PlanList, TextField } from "../../components/index.js";
+import { ChangeDialog, Checkbox, Plan, PlanList, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { parseInlinePairs, parseSize } from "../../lib/parse.js";
 import { TenantField } from "../access/tenant-field.js";
 import { HostsField } from "../hosts/hosts-field.js";
+import { CephFields, cephSettings, initialCephValues } from "./ceph-fields.js";
 
 /** @typedef {Schema<"PoolSpec">} Spec */
 
@@ -14,6 +15,11 @@ export const DELETE = "PoolService/DeletePool";
 
 /** @type {Spec} */
 const BLANK = { name: "", path: "", shared: false, nodes: [], tenant: "", plain_directory: false, quotas_mib: {} };
+
+const DRIVERS = [
+  { value: "directory", label: "A directory on each host" },
+  { value: "rbd", label: "Ceph RBD" },
+];
 
 /** Returns the sizes in MiB, or null if an entry is malformed. @param {string} text */
 function parseQuotas(text) {
@@ -25,23 +31,28 @@ function parseQuotas(text) {
 /**
  * Returns the request that turns `old` into `spec`. Only changed fields are sent, so that a concurrent change stays.
  * @param {Spec} spec
- * @param {Spec} [old]
+ * @param {Spec | undefined} old
+ * @param {string} cephKey
  */
-function requestFor(spec, old) {
-  if (!old) return { spec, create_only: true };
-  const fields = /** @type {(keyof Spec)[]} */ (Object.keys(BLANK));
+function requestFor(spec, old, cephKey) {
+  const key = cephKey ? { ceph_key: cephKey } : {};
+  if (!old) return { spec, create_only: true, ...key };
+  const fields = /** @type {(keyof Spec)[]} */ (Object.keys(spec));
   const changed = fields.filter((field) => JSON.stringify(spec[field]) !== JSON.stringify(old[field]));
-  return changed.length ? { spec, update_mask: changed } : null;
+  if (!changed.length && !cephKey) return null;
+  return { spec, update_mask: changed.length ? changed : ["name"], ...key };
 }
 
 /** @param {Schema<"PoolReply">} reply */
 function hostWarnings({ pool }) {
+  if (pool?.spec.driver === "rbd") return []; // The dry run has tested the connection, but not on each host.
   const unavailable = (pool?.nodes ?? []).filter(({ problem }) => problem);
   return unavailable.map(({ node, problem }) => `Unavailable on ${node}: ${problem}`);
 }
 
 /** @param {Schema<"PoolReply">} reply */
 function poolPlan(reply) {
+  if (reply.pool?.spec.driver === "rbd") return html`<${Plan} reply=${reply} />`;
   const available = (reply.pool?.nodes ?? []).filter(({ problem }) => !problem);
   const items = available.map(({ node }) => ({ icon: "ok", tone: "ok", text: `${node} has the directory` }));
   return html`<${PlanList} items=${items} /><${Plan} reply=${reply} />`;
@@ -54,7 +65,12 @@ export function PoolDialog({ base, onClose }) {
   const sizes = Object.entries(values.quotas_mib).map(([tenant, mib]) => `${tenant}=${Number(mib) / 1024}`);
   const [quotas, setQuotas] = useState(sizes.join(", "));
   const quotas_mib = parseQuotas(quotas);
-  const spec = quotas_mib && { ...values, quotas_mib };
+  const [driver, setDriver] = useState(old?.driver ?? "directory");
+  const [ceph, setCeph] = useState(initialCephValues(old));
+  const isRbd = driver === "rbd";
+  const storage = isRbd ? cephSettings(ceph, old) : values.path && {};
+  const spec = quotas_mib && storage && { ...values, quotas_mib, ...storage };
+  const request = spec && spec.name ? requestFor(spec, old, isRbd ? ceph.key : "") : null;
 
   /** @param {keyof Spec} field */
   const bind = (field) => ({
@@ -64,16 +80,19 @@ export function PoolDialog({ base, onClose }) {
       setValues((current) => ({ ...current, [field]: value })),
   });
   const identity = html`<${TextField} label="Name" ...${bind("name")} required />
-    <${TextField} label="Path" ...${bind("path")} required placeholder="/mnt/nas" hint="The mount point on each host." />
+    <${SelectField} label="Storage" name="spec.driver" options=${DRIVERS} value=${driver} onChange=${setDriver} />`;
+  const newPath = html`<${TextField} label="Path" ...${bind("path")} required placeholder="/mnt/nas" hint="The mount point on each host." />
     <${Checkbox} label="Shared: all hosts see the same files, as on NFS or CephFS" ...${bind("shared")} />`;
   const fixedPath = html`<${TextField} label="Path" ...${bind("path")} disabled
     hint="To change the path, delete the pool and create it again." />`;
+  const directory = html`${old ? fixedPath : newPath}
+    <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />`;
   return html`<${ChangeDialog} kind="pool.set" title=${old ? `Edit ${old.name}` : "Create a pool"}
-    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${spec?.name && spec.path ? requestFor(spec, old) : null}
+    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${request}
     plan=${poolPlan} warnings=${hostWarnings}
     base=${base} success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
-    ${old ? fixedPath : identity}
-    <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />
+    ${!old && identity}
+    ${isRbd ? html`<${CephFields} values=${ceph} onChange=${setCeph} isNew=${!old} />` : directory}
     <div class="form-row">
       <${TenantField} ...${bind("tenant")} placeholder="All tenants" />
       <${HostsField} ...${bind("nodes")} />

@@ -1,4 +1,4 @@
-// Storage pools: directories on a second disk or on a shared mount.
+// Storage pools: directories on a second disk or on a shared mount, and pools of a Ceph cluster.
 import { useCall } from "../../api/hooks.js";
 import { Badge, Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
 import { mib } from "../../lib/format.js";
@@ -18,7 +18,7 @@ function describeFencing({ fencing, fencing_reason, problem }) {
 
 /** @param {Schema<"PoolNode">} host */
 function describeHost(host) {
-  const { node, problem, size_mib, free_mib, file_system, mount_options, advice } = host;
+  const { node, problem, size_mib, free_mib, file_system, mount_options, advice, warning } = host;
   const state = problem
     ? html`<${Badge} tone="danger">Unavailable<//> ${problem}`
     : `${mib(free_mib)} of ${mib(size_mib)} free`;
@@ -27,14 +27,21 @@ function describeHost(host) {
     ${file_system && html`<div class="muted">${file_system} (${mount_options.join(", ")})</div>`}
     ${describeFencing(host)}
     ${advice && html`<div><${Badge} tone="warn">Warning<//> ${advice}</div>`}
+    ${warning && html`<div><${Badge} tone="danger">Degraded<//> ${warning}</div>`}
   </div>`;
+}
+
+/** @param {Schema<"PoolSpec">} spec */
+function describeKind({ driver, shared }) {
+  if (driver === "rbd") return "Ceph RBD";
+  return shared ? "Shared" : "Local";
 }
 
 /** @type {Column<Pool>[]} */
 const COLUMNS = [
   { id: "name", label: "Pool", sort: ({ spec }) => spec.name, cell: ({ spec }) => html`<strong>${spec.name}</strong>` },
-  { id: "kind", label: "Kind", wide: true, cell: ({ spec }) => (spec.shared ? "Shared" : "Local") },
-  { id: "path", label: "Path", wide: true, cell: ({ spec }) => spec.path },
+  { id: "kind", label: "Kind", wide: true, cell: ({ spec }) => describeKind(spec) },
+  { id: "path", label: "Path", wide: true, cell: ({ spec }) => spec.ceph_pool ?? spec.path },
   { id: "hosts", label: "Hosts", cell: ({ nodes }) => html`${nodes.map(describeHost)}` },
   { id: "tenant", label: "Tenant", wide: true, cell: ({ spec }) => spec.tenant || "All" },
   { id: "disks", label: "Disks", wide: true, sort: ({ disks }) => disks, cell: ({ disks }) => String(disks) },
@@ -67,7 +74,7 @@ export default function Pools() {
   const create = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(PoolDialog, {})}>
     Create pool
   <//>`;
-  const empty = html`<${Empty} icon="volume" title="No storage pools">A pool keeps disks on a second disk or on a shared mount.<//>`;
+  const empty = html`<${Empty} icon="volume" title="No storage pools">A pool keeps disks on a second disk, on a shared mount or in Ceph.<//>`;
   return html`<${Page} title="Pools" actions=${create} subtitle="A disk without a pool is in its host's data directory.">
     <${Card} flush>
       <${Loaded} result=${result}>

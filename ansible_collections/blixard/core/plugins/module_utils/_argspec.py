@@ -96,7 +96,7 @@ OPERATION_INFO = _spec("blixard_operation_info", mutually_exclusive=[("id", "vm"
 OPERATION_WAIT = _spec("blixard_operation_wait")
 POLICY = _spec("blixard_policy", required_if=[("state", "present", ("text",))])
 POLICY_INFO = _spec("blixard_policy_info")
-POOL = _spec("blixard_pool")
+POOL = _spec("blixard_pool", no_log={"ceph_key": True})
 POOL_INFO = _spec("blixard_pool_info")
 QUOTA = _spec("blixard_quota")
 QUOTA_INFO = _spec("blixard_quota_info")

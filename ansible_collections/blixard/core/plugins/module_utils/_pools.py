@@ -12,7 +12,7 @@ from ansible_collections.blixard.core.plugins.module_utils._deletion import dele
 from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
-FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory")
+FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory", "driver", "ceph_monitors", "ceph_pool", "ceph_user")
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -32,6 +32,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             tenant: 0 if str(size) == "0" else mib("quotas", str(size)) for tenant, size in params["quotas"].items()
         }
     request = {"spec": dict(spec, name=params["name"]), "update_mask": ["name", *spec], "dry_run": check_mode}
+    if params["ceph_key"]:
+        request["ceph_key"] = params["ceph_key"]
     warnings = transfer_warnings(client, "pool", {"name": params["name"]}, params["tenant"])
     reply = client.call("PoolService/SetPool", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
@@ -41,8 +43,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     for node in nodes:
         if node.get("fencing") == "unsafe":
             warnings.append(f"{subject} is unsafe for failover on {node['node']}: {node['fencing_reason']}")
-        if node.get("advice"):
-            warnings.append(f"{subject} on {node['node']}: {node['advice']}")
+        warnings += [f"{subject} on {node['node']}: {node[key]}" for key in ("advice", "warning") if node.get(key)]
     return dict(result, pool=reply["pool"], **({"warnings": warnings} if warnings else {}))
 
 

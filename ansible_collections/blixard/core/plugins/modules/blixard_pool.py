@@ -11,9 +11,11 @@ module: blixard_pool
 short_description: Manage a storage pool in a Blixard cluster
 version_added: "0.13.0"
 description:
-  - Creates, changes or removes a storage pool, which is a mounted file system that holds root disks and
-    volumes. Mount the file system on the hosts first. The task warns about each node that cannot use the pool,
-    or whose mount is unsafe for automatic failover.
+  - Creates, changes or removes a storage pool, which holds root disks and volumes. The task warns about each node
+    that cannot use the pool, or on which the pool is unsafe for automatic failover.
+  - A directory pool is a file system. Mount the file system on the hosts first.
+  - An RBD pool uses an existing Ceph cluster. The hosts need the variable C(blixard_ceph) of the role
+    C(blixard.core.node). The task fails if Ceph rejects new connection settings, also in check mode.
   - Omitted options keep their values. A pool that holds disks cannot be removed.
   - Requires the role V(admin).
 options:
@@ -26,13 +28,39 @@ options:
     type: str
     choices: [present, absent]
     default: present
+  driver:
+    description:
+      - Whether the disks are files in a directory, or RBD images in Ceph. Cannot change.
+      - A new pool is a directory pool unless this option is set.
+    type: str
+    choices: [directory, rbd]
+    version_added: 0.16.0
+  ceph_monitors:
+    description: The addresses of Ceph's monitors, each with an optional port. Required for a new RBD pool.
+    type: list
+    elements: str
+    version_added: 0.16.0
+  ceph_pool:
+    description: The name of the pool in Ceph. Required for a new RBD pool, and cannot change.
+    type: str
+    version_added: 0.16.0
+  ceph_user:
+    description: The Ceph user, with or without the prefix C(client.). Required for a new RBD pool.
+    type: str
+    version_added: 0.16.0
+  ceph_key:
+    description:
+      - The key of O(ceph_user), or a keyring that contains the key. Required for a new RBD pool and for a new user.
+      - The cluster stores the key encrypted, and never returns it.
+    type: str
+    version_added: 0.16.0
   path:
-    description: The mount point on each node. Required for a new pool, and cannot change.
+    description: The mount point on each node. Required for a new directory pool, and cannot change.
     type: str
   shared:
     description:
       - Whether all nodes see the same files, as on NFS or CephFS. Cannot change.
-      - A new pool is local unless this option is set.
+      - A new directory pool is local unless this option is set. An RBD pool is always shared.
     type: bool
   nodes:
     description: The nodes that have the pool. An empty list means all nodes.
@@ -80,6 +108,15 @@ EXAMPLES = r"""
     quotas:
       acme: 500GiB
 
+- name: Store disks in Ceph
+  blixard.core.blixard_pool:
+    name: ceph
+    driver: rbd
+    ceph_monitors: [192.0.2.1, 192.0.2.2, 192.0.2.3]
+    ceph_pool: vms
+    ceph_user: blixard
+    ceph_key: "{{ vault_ceph_key }}"
+
 - name: Remove a pool
   blixard.core.blixard_pool:
     name: nas
@@ -108,10 +145,10 @@ pool:
           description: Why the node cannot use the pool. Empty if it can.
           type: str
         size_mib:
-          description: Size of the file system.
+          description: Size of the file system or of the Ceph pool.
           type: int
         free_mib:
-          description: Free space in the file system.
+          description: Free space in the file system or in the Ceph pool.
           type: int
         file_system:
           description: Type of the file system.
@@ -132,6 +169,10 @@ pool:
         advice:
           description: A recommendation for the mount that does not affect its safety.
           type: str
+        warning:
+          description: Why guests may stall although the node can use the pool, for example because Ceph is full.
+          type: str
+          version_added: 0.16.0
     disks:
       description: Number of root disks and volumes in the pool.
       type: int

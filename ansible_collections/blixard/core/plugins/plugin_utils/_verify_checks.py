@@ -21,7 +21,7 @@ REMEDIES = {
     "guest": "Check blixard status, and journalctl -u blixardd on the host.",
     "backup": "Check the store's mount and its key in backup.keys: blixard vm backup stores.",
     "replication": "Check the migration port and the free space of the other nodes.",
-    "pool": "Mount the pool read-write, and check blixard pool show.",
+    "pool": "Check blixard pool show. Mount a directory pool read-write, and install qemu-block-extra for an RBD pool.",
     "network": "Check the bridge, its uplink and the switch's VLANs. VXLAN needs UDP port 4789, and nat needs port 67.",
     "migration": "Check that the migration ports (7004 to 7020 by default) are open, and journalctl -u blixardd on both hosts.",
     "fencing": "Choose a host without other guests, and check blixard cluster ha status.",
@@ -81,6 +81,13 @@ def _flush(context, seen):
         flush_median_ms=median,
         flush_p99_ms=p99,
     )
+
+
+def _pool(context, seen):
+    if seen["flush_ms"]:
+        yield from _flush(context, seen)
+    else:
+        yield context.row("pass", "a guest has moved its disk into Ceph, and has written and read data there")
 
 
 def _link(context, seen):
@@ -229,7 +236,7 @@ _JUDGES = {
     "guest": _guest,
     "backup": _backup,
     "replication": _replication,
-    "pool": _flush,
+    "pool": _pool,
     "network": _network,
     "migration": _migration,
     "fencing": _fencing,

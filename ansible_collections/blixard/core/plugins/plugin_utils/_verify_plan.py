@@ -185,9 +185,12 @@ def _resource_results(hosts, networks, pools, stores):
             yield result(status, "network", node, network["name"], "the node lacks this network", remedy)
     for pool in pools:
         name, path = pool["spec"]["name"], pool["spec"]["path"]
+        remedy = f"Mount {path} read-write." if path else "Check that the host has ceph-common, and reaches Ceph."
         for mount in (mount for mount in pool["nodes"] if mount["node"] in nodes):
             if mount["problem"]:
-                yield result("fail", "pool", mount["node"], name, mount["problem"], f"Mount {path} read-write.")
+                yield result("fail", "pool", mount["node"], name, mount["problem"], remedy)
+            elif mount.get("warning"):
+                yield result("warn", "pool", mount["node"], name, mount["warning"], "See ceph health detail.")
             elif mount["fencing"] in ("unsafe", "unverified"):
-                detail = f"the mount is {mount['fencing']} for failover"
+                detail = f"the {'mount' if path else 'pool'} is {mount['fencing']} for failover"
                 yield result("warn", "pool", mount["node"], name, detail, mount["fencing_reason"])

@@ -9,6 +9,7 @@ blixard_witness: false
 blixard_guard: true
 blixard_watchdog_module: softdog
 blixard_fence_agents: false
+blixard_ceph: false
 blixard_relay_hosts: "{{ groups.blixard_relay | default([]) }}"
 blixard_relay_urls: "{{ blixard_relay_host_urls }}"
 blixard_relay_token: ""

@@ -90,6 +90,13 @@ argument_specs:
         type: bool
         default: false
         version_added: 0.12.0
+      blixard_ceph:
+        description:
+          - Install Ceph's client programs and QEMU's RBD driver. Every node of an RBD pool needs them; see
+            M(blixard.core.blixard_pool).
+        type: bool
+        default: false
+        version_added: 0.16.0
       blixard_relay_hosts:
         description:
           - The inventory hosts that run a relay, set up by the role C(blixard.core.relay). The first

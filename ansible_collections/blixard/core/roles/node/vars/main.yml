@@ -17,13 +17,15 @@ blixard_wheelhouse_path: >-
      or ['.' | realpath, blixard_wheelhouse] | path_join }}
 
 # From Debian 13 on, each fence agent has its own package. Versions up to 0.13.0 use fence_ipmilan.
+blixard_ceph_packages: [ceph-common, qemu-block-extra]
 blixard_fence_packages: >-
   {{ ['fence-agents-redfish', 'fence-agents-ipmilan', 'ipmitool']
      if ansible_facts.distribution == 'Debian' and ansible_facts.distribution_major_version != '12'
      else ['fence-agents', 'ipmitool'] }}
 blixard_host_packages: >-
   {{ blixard_witness_packages if blixard_witness | bool
-     else blixard_packages + (blixard_fence_packages if blixard_fence_agents | bool else []) }}
+     else blixard_packages + (blixard_fence_packages if blixard_fence_agents | bool else [])
+     + (blixard_ceph_packages if blixard_ceph | bool else []) }}
 
 blixard_socket: /run/blixard/api.sock
 

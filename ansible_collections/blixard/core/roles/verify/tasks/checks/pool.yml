@@ -1,6 +1,7 @@
 ---
 - name: Measure the pool
   ansible.builtin.import_tasks: ../flush.yml
+  when: blixard_verify_step.path | length > 0 # an RBD pool has no directory
 
 - name: Create a guest of the tenant
   ansible.builtin.include_tasks: ../create_guest.yml
@@ -22,4 +23,4 @@
   ansible.builtin.import_tasks: ../record.yml
   vars:
     blixard_verify_observation:
-      flush_ms: "{{ blixard_verify_flush.stdout | from_json }}"
+      flush_ms: "{{ blixard_verify_flush.stdout | from_json if blixard_verify_step.path else [] }}"
