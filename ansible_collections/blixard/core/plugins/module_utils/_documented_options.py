@@ -280,6 +280,11 @@ MODULES = {
     'blixard_pool': {
         'name': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent']},
+        'driver': {'type': 'str', 'choices': ['directory', 'rbd']},
+        'ceph_monitors': {'type': 'list', 'elements': 'str'},
+        'ceph_pool': {'type': 'str'},
+        'ceph_user': {'type': 'str'},
+        'ceph_key': {'type': 'str'},
         'path': {'type': 'str'},
         'shared': {'type': 'bool'},
         'nodes': {'type': 'list', 'elements': 'str'},
