@@ -68,6 +68,10 @@ class Log:
             self._commands.append(body)
         return number
 
+    def command(self, number: int) -> c.Body:
+        """Return the command with that number."""
+        return self._commands[number]
+
     def describe(self, command: int) -> str:
         """Return a command's name."""
         return type(self._commands[command]).__name__

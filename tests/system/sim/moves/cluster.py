@@ -84,6 +84,10 @@ class States:
             found = self._request_results[key] = self._after(number, 0, body)
         return found
 
+    def after_proposal(self, number: int, proposer: int, body: c.Body) -> ProposalResult:
+        """Like `after`, for a command that is unhashable. The result is not cached."""
+        return self._after(number, proposer, body)
+
     def before(self, number: int) -> int:
         """Return the state from which this state was first reached."""
         return self._before[number]
