@@ -5,6 +5,7 @@
   first line on another host. The failed host leads in one round, and follows in the other.
 - ``data``: the same with an empty disk, and with 1 GiB and 10 GiB written. Then 1 % of the blocks
   change, and the failed host returns and gets the new replica. This needs 32 GiB of disk space.
+- ``rbd``: a guest on an RBD pool, beside a guest with an empty replica.
 - ``outage``: all links between the hosts are cut for five minutes, and then return 40 s apart.
 
 A guest is a boot sector, so the times exclude the boot of an operating system. No other system is
@@ -17,7 +18,7 @@ import time
 from collections.abc import Sequence
 from contextlib import nullcontext
 
-from bench.data_protection import failover_data
+from bench.data_protection import failover_data, failover_rbd
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
 from tests.system.lab.ha.bmc import emulated_bmc
@@ -26,7 +27,7 @@ from tests.system.lab.ha.no_failover import cut_all_links
 from tests.system.lab.moves.cluster import NAMES
 
 SMALL_DISK_CASES = ("one", "bmc", "many")
-CASES = (*SMALL_DISK_CASES, "data", "outage")
+CASES = (*SMALL_DISK_CASES, "data", "rbd", "outage")
 DATA_MIB, QUICK_DATA_MIB = (1024, 10240), (256,)
 DATA_EXTRA_SECONDS_MAX, SENT_RATIO_MAX = 5, 0.1
 GUESTS = 20
@@ -55,6 +56,11 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
                 results, targets = _with_data(
                     cluster, QUICK_DATA_MIB if quick else DATA_MIB, progress
                 )
+            if "rbd" in cases:
+                rbd_results, rbd_targets = failover_rbd.measure(
+                    cluster, 1 if quick else 3, progress
+                )
+                results, targets = results | rbd_results, targets + rbd_targets
             if "outage" in cases:
                 progress("cutting all links")
                 targets += _outage(cluster, 60 if quick else OUTAGE_SECONDS)

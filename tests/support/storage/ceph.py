@@ -42,6 +42,10 @@ class Ceph:
     def add_rbd_pool(self, name: str = "vms") -> CephConnection:
         """Create an RBD pool, and a user of the same name that may use only this pool."""
         _run(_SCRIPT, "add-rbd", self.directory, name)
+        return self.connection(name)
+
+    def connection(self, name: str) -> CephConnection:
+        """Return the connection to a pool that `scripts/ceph add-rbd` has created."""
         key = (self.directory / f"{name}.key").read_text().strip()
         return CephConnection(
             pool_id="0123456789abcdef", monitors=(self.monitor,), pool=name, user=name, key=key

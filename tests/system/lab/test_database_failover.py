@@ -17,6 +17,7 @@ from blixard.model.pool import PoolSpec
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import ROOT
 from tests.system.lab.ha.cluster import TIMEOUT_SECONDS, Guest, HaCluster, ha_cluster, wait_for
+from tests.system.lab.shared_storage import rbd
 from tests.system.lab.shared_storage.cephfs import FILE_SYSTEMS, shared_file_system
 from tests.system.lab.test_vxlan import shell
 
@@ -45,34 +46,42 @@ def file_system_with_sqlite(directory: Path) -> Path:
     return image
 
 
-def start_database(cluster: HaCluster, node: str, directory: Path) -> Guest:
+def start_database(cluster: HaCluster, node: str, directory: Path, *, on_rbd: bool) -> Guest:
     client, image = cluster.client, ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
     subprocess.run([ROOT / "scripts/guest-image", image], check=True, capture_output=True)
     client.upload_image(image, "tiny", "1")
-    client.set_pool(PoolSpec(name="nas", path="/mnt/shared", shared=True, plain_directory=True))
-    wait_for(lambda: not any(n.problem for n in client.pool("nas").nodes), "the pool is usable")
+    ceph, pool = (rbd.add_rbd_pool(cluster), rbd.POOL) if on_rbd else (None, "nas")
+    if ceph is None:
+        client.set_pool(PoolSpec(name=pool, path="/mnt/shared", shared=True, plain_directory=True))
+    wait_for(lambda: not any(n.problem for n in client.pool(pool).nodes), "the pool is usable")
     disks = (DiskSpec(volume="ledger", size_mib=VOLUME_MIB),)
     spec = VmSpec(
-        name="db", image="tiny", memory_mib=192, pool="nas", disks=disks, ha=HaMode.RESTART
+        name="db", image="tiny", memory_mib=192, pool=pool, disks=disks, ha=HaMode.RESTART
     )
     vm = client.create_vm(spec, power=Power.STOPPED, on_node=node)
     client.wait_vm("db", [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
 
-    host, raw = cluster.hosts[node], "/var/tmp/volume.raw"
-    shutil.copy(file_system_with_sqlite(directory), host.path(raw))
-    volume = host.run("find", "/mnt/shared", "-name", f"{client.volume('ledger').uuid}.qcow2")
-    host.run("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", raw, volume.strip())
+    content, uuid = file_system_with_sqlite(directory), client.volume("ledger").uuid
+    if ceph is None:
+        host, raw = cluster.hosts[node], "/var/tmp/volume.raw"
+        shutil.copy(content, host.path(raw))
+        volume = host.run("find", "/mnt/shared", "-name", f"{uuid}.qcow2")
+        host.run("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", raw, volume.strip())
+    else:
+        target = f"rbd:{rbd.image_of(ceph, uuid)}:conf={ceph.directory}/ceph.conf"
+        subprocess.run(["qemu-img", "convert", "-n", "-f", "raw", content, target], check=True)
     client.start_vm("db")
     client.wait_vm("db", [WaitCondition.AGENT], timeout_seconds=TIMEOUT_SECONDS)
     shell(cluster.env, "db", f"{MOUNT} && ({COMMIT}) >/dev/null 2>&1")
     return Guest("db", vm.uuid, node, has_ha=True)
 
 
-@pytest.mark.parametrize("storage", FILE_SYSTEMS)
+@pytest.mark.parametrize("storage", [*FILE_SYSTEMS, "rbd"])
 def test_every_acknowledged_transaction_survives_a_power_loss(tmp_path: Path, storage: str) -> None:
     with ha_cluster("pytest-database") as cluster, shared_file_system(cluster, storage):
         *_, victim = cluster.hosts
-        guest, client = start_database(cluster, victim, tmp_path), cluster.client
+        client = cluster.client
+        guest = start_database(cluster, victim, tmp_path, on_rbd=storage == "rbd")
         directory = cluster.env.lab.disk(victim) / "var/lib/blixard/vms" / guest.uuid
 
         def acknowledged() -> int:

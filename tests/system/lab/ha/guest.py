@@ -72,9 +72,9 @@ class Line(NamedTuple):
     counter: int
 
 
-def disk_image() -> bytes:
-    """Return the guest's raw disk."""
-    words = re.sub(r";.*", "", _PROGRAM).split()
+def disk_image(program: str = _PROGRAM) -> bytes:
+    """Return the raw disk of this guest, or of another program in the same notation."""
+    words = re.sub(r";.*", "", program).split()
     labels = {word[:-1]: 0 for word in words if word.endswith(":")}
     code = b""
     for _ in range(2):  # the first pass finds the labels
