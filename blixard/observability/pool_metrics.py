@@ -19,11 +19,14 @@ class PoolMetrics:
         self._available = gauge(
             "blixard_pool_available", "1 if this node can use a storage pool, and 0 otherwise."
         )
-        self._size = gauge("blixard_pool_size_bytes", "Size of a storage pool's file system.")
-        self._free = gauge("blixard_pool_free_bytes", "Free space in a storage pool's file system.")
+        self._size = gauge("blixard_pool_size_bytes", "Size of a storage pool.")
+        self._free = gauge("blixard_pool_free_bytes", "Free space in a storage pool.")
+        self._degraded = gauge(
+            "blixard_pool_degraded", "1 if an RBD pool's Ceph is slow or full, and 0 otherwise."
+        )
         self._safe = gauge(
             "blixard_pool_fencing_safe",
-            "1 if this node's mount of a shared pool is safe for failover, and 0 otherwise.",
+            "1 if a shared pool is safe for failover on this node, and 0 otherwise.",
         )
         self._mount = Gauge(
             "blixard_pool_mount_info",
@@ -40,6 +43,7 @@ class PoolMetrics:
         self._available.labels(pool).set(is_usable)
         self._size.labels(pool).set(report.size_mib * MIB)
         self._free.labels(pool).set(report.free_mib * MIB)
+        self._degraded.labels(pool).set(bool(report.warning))
         if fencing is not PoolFencing.NONE:
             self._safe.labels(pool).set(fencing is PoolFencing.SAFE)
         if report.fencing:
@@ -52,7 +56,7 @@ class PoolMetrics:
 
     def forget(self, pool: str) -> None:
         """Remove the series of a pool that this node no longer has."""
-        for gauge in (self._available, self._size, self._free, self._safe):
+        for gauge in (self._available, self._size, self._free, self._degraded, self._safe):
             with suppress(KeyError):
                 gauge.remove(pool)
         self._forget_mount(pool)

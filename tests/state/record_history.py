@@ -43,13 +43,20 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
+from blixard.model.replicated.ceph_clients import (
+    CephClients,
+    InvalidateCephClients,
+    RecordCephClients,
+)
 from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
+from blixard.model.replicated.secret import ceph_key_of
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
@@ -59,6 +66,7 @@ from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmS
 from blixard.model.volume import DeletionProtection, VolumeReport
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
+from blixard.reconcile.pools.ceph_access import CephAccess
 from blixard.state import codec
 from blixard.state.machine import StateMachine
 from blixard.state.migration.drain import active_batch, vms_needing_step
@@ -120,6 +128,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await platforms(node)
     await addresses(node)
     await storage_pools(node)
+    await rbd_pools(node)
     await cluster_networks(node)
     await security_groups(node)
     await clones_and_forwards(node)
@@ -201,6 +210,35 @@ async def storage_pools(node: InProcessNode) -> None:
         await node.propose(body)
     await node.apply("pooled", disks=(DiskSpec(volume="later", size_mib=1),))
     await node.until(lambda: node.state.volumes["later"].settled)
+
+
+async def rbd_pools(node: InProcessNode) -> None:
+    """Define an RBD pool that the recording node never connects to, and record Ceph clients."""
+    spec = PoolSpec(
+        name="ceph",
+        shared=True,
+        driver=PoolDriver.RBD,
+        ceph_monitors=("127.0.0.1:3300",),
+        ceph_pool="vms",
+        ceph_user="blixard",
+    )
+    pool_id, vm = "1" * 16, node.vm("pooled")
+    key = node.runtime.node_ctx.secrets.seal("key", ceph_key_of(pool_id))
+    report = PoolReport(token="fsid/1", warning="Ceph is full", may_blocklist=True)
+    clients = CephClients(epoch=vm.permit_epoch, turn=1, addresses=("192.0.2.1:0/1",), disks={})
+    with patch.object(CephAccess, "refresh", lambda self, pool: asyncio.Event().wait()):
+        for body in (
+            pools.PutPool(spec=spec, id=pool_id, ceph_key=key),
+            pools.ReportPool(name="ceph", id=pool_id, report=report),
+            pools.PutPool(spec=replace(spec, ceph_pool="other"), id=pool_id, expect_revision=1),
+            pools.PutPool(spec=spec, id=pool_id, expect_revision=1, ceph_key=key),
+            RecordCephClients(uuid=vm.uuid, clients=clients),
+            InvalidateCephClients(uuid=vm.uuid, epoch=vm.permit_epoch + 1),
+            InvalidateCephClients(uuid=vm.uuid, epoch=vm.permit_epoch),
+            RecordCephClients(uuid=vm.uuid, clients=clients),
+            pools.DropPool(name="ceph"),
+        ):
+            await node.propose(body)
 
 
 async def cluster_networks(node: InProcessNode) -> None:

@@ -19,6 +19,7 @@ from blixard.hypervisor.ceph.connection import CephConnection
 ENTRY_LIFETIME = timedelta(days=3650)
 """A frozen client can write again once its entry has expired. Ceph's default is one hour."""
 _LIFETIME_MIN = timedelta(days=365)
+_EXITED_LIFETIME = timedelta(hours=1)
 _ONE_CLIENT = re.compile(r"(?:v[12]:|any:)?([\d.]+:\d+/[1-9]\d*|\[[0-9a-f:.]+\]:\d+/[1-9]\d*)")
 """An address with the nonce 0 would stand for every client of a host."""
 _UNUSED_ADDRESS = "127.0.0.1:0/1"
@@ -78,6 +79,11 @@ async def fence(connection: CephConnection, addresses: Collection[str]) -> None:
             raise CephError(f"Ceph's blocklist has no lasting entry for {', '.join(expiring)}")
 
 
+async def fence_exited(connection: CephConnection, addresses: Collection[str]) -> None:
+    """Fence the clients of a process that has exited, while its writes may be under way."""
+    await asyncio.gather(*(_add(connection, address, _EXITED_LIFETIME) for address in addresses))
+
+
 async def may_fence(connection: CephConnection) -> bool:
     """Return whether the user may add to the blocklist, by adding an entry for one second."""
     try:
@@ -99,8 +105,10 @@ async def _query_image(connection: CephConnection, *arguments: str) -> Any:
         return None
 
 
-async def _add(connection: CephConnection, address: str) -> None:
-    seconds = str(int(ENTRY_LIFETIME.total_seconds()))
+async def _add(
+    connection: CephConnection, address: str, lifetime: timedelta = ENTRY_LIFETIME
+) -> None:
+    seconds = str(int(lifetime.total_seconds()))
     await run(connection, "ceph", "osd", "blocklist", "add", _client_address(address), seconds)
 
 

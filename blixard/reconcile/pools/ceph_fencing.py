@@ -6,6 +6,7 @@ The caller of each function holds the VM's lock, so no step opens a client meanw
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 import structlog
@@ -67,7 +68,7 @@ async def fence_previous_node(ports: ReconcilePorts, vm: VmRecord) -> None:
         # An operator or the old node has confirmed that the guest has ended. Fence the clients that
         # Ceph still knows nevertheless, because their last writes may be under way.
         addresses.update(*await _list_watchers(images))
-    await _fence(ports, vm, images, addresses, with_lock_owners=True)
+    await _fence(ports, vm, images, addresses, blocklist.fence, with_lock_owners=True)
 
 
 async def record_clients(ports: ReconcilePorts, vm: VmRecord, guest: Observation | None) -> None:
@@ -111,16 +112,18 @@ async def _fence_recorded_clients(
 ) -> None:
     """Fence the recorded clients that do not belong to a guest that runs on this node."""
     clients = vm.ceph_clients
-    if clients is UNSET or not clients.addresses:
+    if clients is UNSET:
         return
     images, addresses = _images(ports, vm), set(clients.addresses) - ports.pools.ceph.fenced
-    if addresses and clients.epoch == vm.permit_epoch:
-        if not is_guest_off:
-            return
+    if not addresses:
+        return
+    if clients.epoch != vm.permit_epoch:
+        await _fence(ports, vm, images, addresses, blocklist.fence, with_lock_owners=False)
+    elif is_guest_off:
         # A QEMU that was killed has not closed its images. Ceph would let the next QEMU wait 30 s.
-        addresses &= set[str]().union(*await _list_watchers(images))
-    if addresses:
-        await _fence(ports, vm, images, addresses, with_lock_owners=False)
+        stale = addresses & set[str]().union(*await _list_watchers(images))
+        if stale:
+            await _fence(ports, vm, images, stale, blocklist.fence_exited, with_lock_owners=False)
 
 
 async def _fence(
@@ -128,6 +131,7 @@ async def _fence(
     vm: VmRecord,
     images: list[_Image],
     addresses: set[str],
+    add_entries: Callable[[CephConnection, set[str]], Awaitable[None]],
     *,
     with_lock_owners: bool,
 ) -> None:
@@ -142,7 +146,7 @@ async def _fence(
         if not (addresses and images):
             return
         for connection in {image.connection for image in images}:
-            await blocklist.fence(connection, addresses)
+            await add_entries(connection, addresses)
         access.fenced.update(addresses)
         _log.warning("fenced Ceph clients", vm=vm.name, clients=sorted(addresses))
         await asyncio.gather(

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.ceph.connection import CephConnection
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
 from tests.support.storage.pools import NFS3
@@ -65,3 +66,27 @@ async def test_an_unsafe_mount_is_shown_with_its_remedy(
     await until(lambda: sample("blixard_pool_mount_info", labels), "the metric has the verdict")
     assert sample("blixard_pool_mount_info", labels | {"fencing": "unverified"}) is None
     assert sample("blixard_pool_fencing_safe", {"pool": "nas"}) == 0
+
+
+@pytest.mark.slow
+async def test_an_rbd_pool_is_created_from_a_key_file_and_exported_without_its_key(
+    run: Run, cluster: ApiNode, tmp_path: Path, rbd_pool: CephConnection
+) -> None:
+    (key_file := tmp_path / "ceph.key").write_text(f"\ufeff{rbd_pool.key}\r\n")
+    (empty_file := tmp_path / "empty.key").touch()
+    create = ("pool", "create", "ceph", "--driver", "rbd", "--ceph-monitor", *rbd_pool.monitors)
+    create += ("--ceph-pool", rbd_pool.pool, "--ceph-user", rbd_pool.user)
+    assert "--ceph-key-file: missing" in (await run(*create)).err
+    assert (await run(*create, "--ceph-key-file", str(key_file))).code == 0
+    await cluster.node.until(lambda: bool(cluster.node.state.pools["ceph"].verified))
+    listed = (await run("pool", "list")).out.splitlines()[1].split()
+    assert (listed[:3], listed[-1]) == (["ceph", "rbd", rbd_pool.pool], "safe")
+    assert rbd_pool.monitors[0] in (await run("pool", "show", "ceph")).out
+
+    update = ("pool", "update", "ceph", "--ceph-key-file")
+    assert (await run(*update, str(key_file))).out == "ceph is unchanged\n"
+    assert "is empty" in (await run(*update, str(empty_file))).err
+    playbook = (await run("export")).out
+    assert "driver: rbd" in playbook
+    assert "{{ pool_ceph_ceph_key | default(omit) }}" in playbook
+    assert rbd_pool.key not in playbook

@@ -5,6 +5,9 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+import pytest
+
+from blixard.hypervisor.ceph.connection import CephConnection
 from tests.collection.modules.conftest import Task
 
 
@@ -31,3 +34,22 @@ def test_a_pool_is_managed_idempotently(task: Task, tmp_path: Path) -> None:
     assert "volume data" in pool(fails=True, state="absent")["msg"]
     task("volume", name="data", state="absent")
     assert [pool(state="absent")["changed"] for _ in range(2)] == [True, False]
+
+
+@pytest.mark.slow
+def test_an_rbd_pool_is_managed_idempotently(task: Task, rbd_pool: CephConnection) -> None:
+    pool = partial(task, "pool", name="ceph")
+    options = {
+        "driver": "rbd",
+        "ceph_monitors": list(rbd_pool.monitors),
+        "ceph_pool": rbd_pool.pool,
+        "ceph_user": f"client.{rbd_pool.user}",
+    }
+    assert pool(fails=True, **options)["msg"].startswith("ceph_key: missing")
+    options["ceph_key"] = rbd_pool.key
+    planned, created = pool(check=True, **options), pool(**options)
+    assert (planned["changed"], planned["diff"]) == (True, created["diff"])
+    assert rbd_pool.key not in str(created["diff"])
+    assert not pool(**options)["changed"]
+    assert pool(fails=True, ceph_pool="other")["msg"].startswith("ceph_pool: cannot change")
+    assert pool(state="absent")["changed"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -12,8 +13,11 @@ from msgspec.structs import replace
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolSpec
+from blixard.model.pool import PoolReport, PoolSpec
+from blixard.model.problem import Problem, ProblemKind
+from blixard.observability.redaction import redact_text
 from blixard.state import codec
+from blixard.state.pools.fencing import takeover_blocker
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
 
@@ -90,3 +94,74 @@ async def test_a_user_who_may_only_read_is_refused(
     key = ceph("auth", "get-or-create-key", "client.reader", *capabilities)
     with pytest.raises(BlixardError, match=r"client\.reader may not use the pool"):
         await put(empty, replace(rbd_pool_spec(rbd_pool), ceph_user="reader"), key)
+
+
+async def find_problem(node: InProcessNode, kind: ProblemKind) -> Problem:
+    reply = await node.call("ProblemService/ListProblems", r.ListProblemsRequest())
+    found: Problem = next(problem for problem in reply.problems if problem.kind == kind)
+    return found
+
+
+@pytest.mark.long
+async def test_a_hung_and_a_full_ceph_are_problems(
+    empty: InProcessNode, ceph: Ceph, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.pools.ceph_access.STATUS_SECONDS", 1.0)
+    small = ceph.add_rbd_pool("small")
+    await put(empty, rbd_pool_spec(small), small.key)
+
+    async def wait_for_report(condition: Callable[[PoolReport], object]) -> None:
+        async for _ in empty.node.consensus.watch():
+            if (report := empty.state.pools["ceph"].reports.get("n1")) and condition(report):
+                return
+
+    await wait_for_report(lambda report: report.token)
+    with ceph.hung_osd():
+        await wait_for_report(lambda report: report.problem)
+    problem = await find_problem(empty, ProblemKind.POOL_UNAVAILABLE)
+    assert "Ceph does not answer" in problem.detail
+
+    ceph("osd", "pool", "set-quota", small.pool, "max_objects", "1")
+    await wait_for_report(lambda report: "quota" in (report.warning or ""))
+    assert "set-quota" in (await find_problem(empty, ProblemKind.POOL_DEGRADED)).detail
+    # A full pool stays usable, so that its disks can be deleted.
+    await put(empty, rbd_pool_spec(small, "again"), small.key)
+
+    ceph("osd", "pool", "set-quota", small.pool, "max_objects", "0")
+    await wait_for_report(lambda report: not (report.problem or report.warning))
+
+
+@pytest.mark.long
+async def test_a_user_who_may_not_blocklist_makes_the_pool_unsafe(
+    empty: InProcessNode, ceph: Ceph, rbd_pool: CephConnection
+) -> None:
+    capabilities = ("mon", "allow r", "osd", f"profile rbd pool={rbd_pool.pool}")
+    key = ceph("auth", "get-or-create-key", "client.weak", *capabilities)
+    await put(empty, replace(rbd_pool_spec(rbd_pool), ceph_user="weak"), key)
+    await empty.until(lambda: bool(empty.state.pools["ceph"].verified))
+    assert "may not add to the blocklist" in takeover_blocker(empty.state.pools["ceph"], "n2", "n1")
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("ceph_monitors", ("192.0.2.1;key=x",)),
+        ("ceph_monitors", ("192.0.2.1:70000",)),
+        ("ceph_monitors", ("--conf=/etc/passwd",)),
+        ("ceph_monitors", ()),
+        ("ceph_pool", "vms/other"),
+        ("ceph_user", "-admin"),
+        ("path", "/mnt/ceph"),
+    ],
+)
+async def test_invalid_settings_are_refused_before_any_connection(
+    empty: InProcessNode, field: str, value: object
+) -> None:
+    unused = CephConnection(pool_id="", monitors=("127.0.0.1:1",), pool="a", user="a", key="")
+    with pytest.raises(BlixardError) as raised:
+        await put(empty, replace(rbd_pool_spec(unused), **{field: value}), OTHER_KEY)
+    assert (raised.value.code, raised.value.field) == (Code.INVALID_ARGUMENT, f"spec.{field}")
+
+
+def test_a_key_is_redacted_from_logs(rbd_pool: CephConnection) -> None:
+    assert redact_text(f"key = {rbd_pool.key}, {rbd_pool}") == f"key = [redacted], {rbd_pool}"

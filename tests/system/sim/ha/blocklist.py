@@ -118,6 +118,8 @@ class _Run:
     async def fence(self, connection: object, addresses: Collection[str]) -> None:
         self._call("fence", frozenset(addresses))
 
+    fence_exited = fence
+
     async def break_lock(self, connection: object, image: str, lock: ImageLock) -> None:
         self._call("break the lock", lock.address)
 
