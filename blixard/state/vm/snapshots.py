@@ -104,8 +104,8 @@ def _check_drivers(state: ClusterState, vm: VmRecord, *, disk_only: bool) -> Non
         if pool := pool_that_drops_snapshots(state, disk):
             raise Refused(
                 Code.FAILED_PRECONDITION,
-                f"{disk.description} is moving, and snapshots cannot move into or out of pool "
-                f"{pool}: wait until the move has ended",
+                f"{disk.description} is moving to another pool, and snapshots cannot move into or "
+                f"out of pool {pool}: wait until the move has ended",
                 field="name",
             )
     # The snapshot is taken after any pending power request has been carried out.

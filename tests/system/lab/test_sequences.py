@@ -68,6 +68,17 @@ def test_long_sequence_keeps_all_data(cluster: Cluster, pytestconfig: pytest.Con
     assert run(cluster, generate(seed, 300)).total() >= 300
 
 
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3 * 3600)
+def test_long_sequence_with_an_rbd_pool_keeps_all_data(pytestconfig: pytest.Config) -> None:
+    given = pytestconfig.getoption("--seed")
+    seed = random.SystemRandom().randrange(1 << 32) if given is None else given
+    print(f"# seed {seed}")
+    with sequence_cluster("pytest-sequences-rbd", with_rbd=True) as cluster:
+        assert run(cluster, generate(seed, 300, with_rbd=True)).total() >= 300
+
+
 @needs_root
 @pytest.mark.slow
 @pytest.mark.timeout(3600)

@@ -38,11 +38,11 @@ def main(arguments: list[str] | None = None) -> int:
             parser.error(str(error))
     else:
         print(f"# seed {given.seed}", flush=True)
-        steps = generate(given.seed, given.steps)
+        steps = generate(given.seed, given.steps, with_rbd=given.rbd)
     if given.list:
         print(*steps, sep="\n")
         return 0
-    with sequence_cluster("sequences", given.lab) as cluster:
+    with sequence_cluster("sequences", given.lab, with_rbd=given.rbd) as cluster:
         delete_everything(cluster)
         outcomes = run(cluster, steps)
     print("# passed:", ", ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
@@ -75,6 +75,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--lab", default="", help="use and keep this running lab, and delete its VMs and backups"
     )
+    parser.add_argument("--rbd", action="store_true", help="also start a Ceph, and use an RBD pool")
     parser.add_argument("--list", action="store_true", help="print the steps and exit")
     return parser
 

@@ -1,4 +1,4 @@
-"""A lab cluster with two pools and a backup store, and the waits that the steps share."""
+"""A lab cluster with its pools and a backup store, and the waits that the steps share."""
 
 from __future__ import annotations
 
@@ -6,24 +6,38 @@ import operator
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.etree import ElementTree
 
 from blixard.client.blocking import Client
+from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.model.cluster import MemberState
 from blixard.model.operation import Operation, OperationState
 from blixard.model.pool import DEFAULT_POOL, PoolSpec
 from blixard.model.vm import VmState
 from blixard.model.volume import MIB, VolumeState
+from tests.support.storage.ceph import rbd_pool_spec
 from tests.support.vm.installer import installer_iso
 from tests.support.waiting import is_unavailable, wait_until
 from tests.system.lab.ha.cluster import restart_daemon, set_unit_options
 from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment
 from tests.system.lab.moves.host import Host
+from tests.system.lab.sequences.ceph_reader import CephReader, ceph_reader
 from tests.system.lab.sequences.guest import BOOT_SECTOR
-from tests.system.lab.sequences.model import LOCAL_POOL, ROOT, SHARED_POOL, Disk, Disks, Model, Vm
+from tests.system.lab.sequences.model import (
+    LOCAL_POOL,
+    RBD_POOL,
+    ROOT,
+    SHARED_POOL,
+    Disk,
+    Disks,
+    Model,
+    Vm,
+)
+from tests.system.lab.shared_storage.rbd import CEPH_POOL, start_ceph
 
 IMAGE = "sequences"
 INSTALLER = "sequences-installer"
@@ -59,6 +73,7 @@ class Cluster:
     def __init__(self, env: LabEnvironment) -> None:
         self.env, self.hosts = env, env.hosts
         self.client: Client = env.client(NAMES[0])
+        self.ceph: CephReader | None = None
         self.backup_ids: dict[str, str] = {}
         self._volume_names = {ROOT: ""}
 
@@ -85,11 +100,22 @@ class Cluster:
         if label == ROOT:
             record = self.client.vm(vm)
             host, name = self.hosts[record.node], f"vms/{record.uuid}/root.qcow2"
+            image = f"-vm-{record.uuid}"
         else:
             volume = self.client.volume(self.volume_name(label))
             host, name = self.hosts[volume.node], f"volumes/{volume.uuid}.qcow2"
+            image = f"-volume-{volume.uuid}"
         paths = {pool: f"{root}/{name}" for pool, root in pool_roots(host).items()}
-        return host, {pool: path for pool, path in paths.items() if host.path(path).exists()}
+        found = {pool: path for pool, path in paths.items() if host.path(path).exists()}
+        if self.ceph is not None and (path := self.ceph.find(image)):
+            found[RBD_POOL] = path
+        return host, found
+
+    def virtual_size(self, host: Host, path: str) -> int:
+        """Return the size of a disk, or 0 if it is missing."""
+        if self.ceph is not None and is_rbd(path):
+            return self.ceph.size(path)
+        return _virtual_size(host.path(path))
 
     def upload_image(self, name: str, content: bytes) -> None:
         """Add an image unless it exists."""
@@ -182,7 +208,7 @@ class Cluster:
         host, files = self.files_of(vm, label)
         if list(files) != [disk.pool]:
             yield f"disk {label} of {vm or 'no VM'} is in {list(files)}, not in {disk.pool}"
-        elif (size := _virtual_size(host.path(files[disk.pool]))) != disk.size_mib * MIB:
+        elif (size := self.virtual_size(host, files[disk.pool])) != disk.size_mib * MIB:
             yield f"disk {label} of {vm or 'no VM'} has {size} bytes, not {disk.size_mib} MiB"
         if label != ROOT:
             volume = self.client.volume(self.volume_name(label))
@@ -215,7 +241,7 @@ def _writable_disks(definition: Path) -> set[str | None]:
     except FileNotFoundError:
         return set()
     disks = (disk for disk in root.iterfind(".//devices/disk") if disk.find("readonly") is None)
-    return {source.get("file") for disk in disks for source in disk.iterfind("source")}
+    return {source_path(source) for disk in disks for source in disk.iterfind("source")}
 
 
 def _start_if_off(host: Host) -> None:
@@ -236,12 +262,13 @@ def _configure(host: Host) -> None:
 
 
 @contextmanager
-def sequence_cluster(name: str, existing: str = "") -> Iterator[Cluster]:
+def sequence_cluster(name: str, existing: str = "", *, with_rbd: bool = False) -> Iterator[Cluster]:
     """Create a lab with this name, and remove it afterwards.
 
     :param existing: a running lab of three hosts to use instead, which is not removed.
+    :param with_rbd: also start a Ceph, and create an RBD pool.
     """
-    with lab_environment(name, existing, prepare=_start_if_off) as env:
+    with lab_environment(name, existing, prepare=_start_if_off) as env, ExitStack() as stack:
         with ThreadPoolExecutor() as threads:
             list(threads.map(_configure, env.hosts.values()))
         cluster = Cluster(env)
@@ -249,6 +276,11 @@ def sequence_cluster(name: str, existing: str = "") -> Iterator[Cluster]:
         for pool, path in POOL_PATHS.items():
             spec = PoolSpec(name=pool, path=path, shared=pool == SHARED_POOL, plain_directory=True)
             cluster.client.set_pool(spec)
+        if with_rbd:
+            ceph = start_ceph(env)
+            connection = ceph.connection(CEPH_POOL)
+            cluster.client.set_pool(rbd_pool_spec(connection, RBD_POOL), ceph_key=connection.key)
+            cluster.ceph = stack.enter_context(ceph_reader(ceph.directory / "ceph.conf", CEPH_POOL))
         cluster.client.init_vm_backup_store()
         cluster.upload_image(IMAGE, BOOT_SECTOR)
         cluster.upload_image(INSTALLER, installer_iso(BOOT_SECTOR))

@@ -10,9 +10,10 @@ from blixard.replication import index
 from blixard.replication.pieces import read_piece
 from blixard.replication.replica import MERGE_DELTAS
 from tests.system.lab.moves.host import Host
+from tests.system.lab.sequences.ceph_reader import CephReader
 from tests.system.lab.sequences.cluster import DATA, Cluster, pool_roots, wait_resolved
 from tests.system.lab.sequences.guest import BOOT_SECTOR
-from tests.system.lab.sequences.model import LOCAL_POOL, ROOT, Disk, Model, Vm
+from tests.system.lab.sequences.model import LOCAL_POOL, RBD_POOL, ROOT, Disk, Model, Vm
 
 _RAW_COPY = "/run/sequences.raw"
 _matched: set[tuple[object, ...]] = set()
@@ -71,9 +72,20 @@ def file_difference(host: Host, path: str, label: str, disk: Disk, snapshot: str
 
 def _check_disk(cluster: Cluster, vm: str, label: str, disk: Disk, snapshot: str = "") -> None:
     host, files = cluster.files_of(vm, label)
-    found = file_difference(host, files[disk.pool], label, disk, snapshot)
+    if cluster.ceph is not None and disk.pool == RBD_POOL:
+        found = _image_difference(cluster.ceph, files[disk.pool], label, disk, snapshot)
+    else:
+        found = file_difference(host, files[disk.pool], label, disk, snapshot)
     place = f" in snapshot {snapshot}" if snapshot else ""
     assert not found, f"WRONG DATA: disk {label} of {vm or 'no VM'}{place} {found}"
+
+
+def _image_difference(ceph: CephReader, path: str, label: str, disk: Disk, snapshot: str) -> str:
+    content, expected = ceph.read(path, snapshot), _content(label, disk)
+    if snapshot and content is not None:  # A snapshot keeps the size that its disk had.
+        content = content.ljust(len(expected), b"\0")
+    found = difference(content, expected)
+    return found and f"{found} ({path})"
 
 
 def _content(label: str, disk: Disk) -> bytes:

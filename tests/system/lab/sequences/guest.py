@@ -25,6 +25,10 @@ _PROGRAM = (
 BOOT_SECTOR = bytes.fromhex(" ".join(_PROGRAM)).ljust(510, b"\0") + b"\x55\xaa"
 
 
+_WRITE_SECONDS = 240.0
+"""After a power cut, the first write to each RBD disk waits 30 s for the dead QEMU's lock."""
+
+
 def device_of(volume: str) -> str:
     """Return QEMU's name for the device of a volume, or of the root disk for ''."""
     return f"ua-volume-{volume}" if volume else "virtio-disk0"
@@ -38,7 +42,7 @@ def write(host: Host, uuid: str, fills: Mapping[str, Iterable[Fill]]) -> None:
         for device, device_fills in fills.items()
         for request in (*map(_request, device_fills), "flush")
     ]
-    output = host.run("virsh", "; ".join(commands))
+    output = host.run("virsh", "; ".join(commands), seconds=_WRITE_SECONDS)
     assert "Error" not in output, f"failed to write to the guest's disks: {output.strip()}"
 
 

@@ -46,7 +46,8 @@ def delete_everything(cluster: Cluster) -> None:
         on_hosts = (
             f"{name}: {found}" for name, host in cluster.hosts.items() for found in _leftovers(host)
         )
-        return "; ".join((*map(str, records), *on_hosts))
+        in_ceph = () if cluster.ceph is None else cluster.ceph.leftovers()
+        return "; ".join((*map(str, records), *on_hosts, *in_ceph))
 
     wait_resolved(leftovers, "nothing is left over")
 

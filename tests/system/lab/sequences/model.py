@@ -15,8 +15,11 @@ from blixard.model.volume import MIB
 
 ROOT = "root"
 """The label of a root disk. The labels of volumes are unique in the model."""
-LOCAL_POOL, SHARED_POOL = "local", "shared"
+LOCAL_POOL, SHARED_POOL, RBD_POOL = "local", "shared", "ceph"
+SHARED_POOLS = frozenset({SHARED_POOL, RBD_POOL})
 POOLS = (DEFAULT_POOL, LOCAL_POOL, SHARED_POOL)
+POOLS_WITH_RBD = (*POOLS, RBD_POOL, RBD_POOL, RBD_POOL)
+"""The RBD pool is drawn as often as all directories together."""
 VMS_MAX = 3
 
 
@@ -86,9 +89,15 @@ class Vm:
         return {disk.pool for disk in self.disks.values()}
 
     @property
+    def has_shared_disk(self) -> bool:
+        """Whether any disk is in a shared pool."""
+        return not self.pools.isdisjoint(SHARED_POOLS)
+
+    @property
     def can_migrate(self) -> bool:
         """False for a guest that is on, has snapshots, and has both shared and local disks."""
-        return self.power is Power.STOPPED or not (self.snapshots and self.pools > {SHARED_POOL})
+        is_mixed = self.has_shared_disk and not self.pools <= SHARED_POOLS
+        return self.power is Power.STOPPED or not (self.snapshots and is_mixed)
 
     def disks_at(self, snapshot: str) -> Disks:
         """Return a snapshot's disks with their data. A disk that has grown since keeps its size."""
@@ -102,12 +111,16 @@ class Vm:
 
 @dataclass
 class Model:
-    """All VMs, detached volumes and backups after `step_count` steps."""
+    """All VMs, detached volumes and backups after `step_count` steps.
+
+    New steps draw their pools from `pools`.
+    """
 
     vms: dict[str, Vm] = field(default_factory=dict)
     detached: Disks = field(default_factory=dict)
     backups: dict[str, Backup] = field(default_factory=dict)
     step_count: int = 0
+    pools: tuple[str, ...] = POOLS
 
     def new_name(self, prefix: str) -> str:
         """Return an unused name, which contains the number of the next step."""

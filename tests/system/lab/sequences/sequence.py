@@ -11,7 +11,7 @@ from random import Random
 from typing import get_type_hints
 
 from blixard.model.vm import Power
-from tests.system.lab.sequences.model import Model
+from tests.system.lab.sequences.model import POOLS, POOLS_WITH_RBD, Model
 from tests.system.lab.sequences.steps import (
     copies,
     disks,
@@ -58,9 +58,9 @@ _RACE_FACTOR = 2.5
 _REFUSAL_FACTOR = 0.2
 
 
-def generate(seed: int, count: int) -> list[Step]:
+def generate(seed: int, count: int, *, with_rbd: bool = False) -> list[Step]:
     """Return the first steps of a seed's endless sequence."""
-    return list(islice(_random_steps(Random(seed)), count))
+    return list(islice(_random_steps(Random(seed), POOLS_WITH_RBD if with_rbd else POOLS), count))
 
 
 def advance(model: Model, step: Step) -> None:
@@ -120,8 +120,8 @@ def coverage_gaps(steps: Iterable[Step]) -> set[str]:
     return gaps
 
 
-def _random_steps(random: Random) -> Iterator[Step]:
-    model, unused = Model(), set(KINDS)
+def _random_steps(random: Random, pools: tuple[str, ...]) -> Iterator[Step]:
+    model, unused = Model(pools=pools), set(KINDS)
     step = random.choice(list(lifecycle.Create.candidates(model, "", random)))
     while True:
         yield step

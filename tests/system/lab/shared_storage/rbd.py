@@ -13,6 +13,7 @@ from blixard.model.pool import PoolFencing
 from blixard.model.standby import Protect
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
 from tests.system.lab.ha.cluster import Guest, HaCluster, wait_for
+from tests.system.lab.moves.cluster import LabEnvironment
 from tests.system.lab.moves.host import Host
 
 POOL, CEPH_POOL = "ceph", "vms"
@@ -23,11 +24,16 @@ table inet ceph_cut {
 """
 
 
+def start_ceph(env: LabEnvironment) -> Ceph:
+    """Start the lab's Ceph, which has the pool CEPH_POOL."""
+    env.lab("ceph")
+    subnet = env.first.address.rpartition(".")[0]
+    return Ceph(env.lab.directory / "ceph", f"{subnet}.1:3300")
+
+
 def add_rbd_pool(cluster: HaCluster) -> Ceph:
     """Start the lab's Ceph, and create a pool that is safe for failover on all nodes."""
-    cluster.lab("ceph")
-    subnet = cluster.env.first.address.rpartition(".")[0]
-    ceph = Ceph(cluster.lab.directory / "ceph", f"{subnet}.1:3300")
+    ceph = start_ceph(cluster.env)
     connection = ceph.connection(CEPH_POOL)
     cluster.client.set_pool(rbd_pool_spec(connection, POOL), ceph_key=connection.key)
     wait_usable(cluster)

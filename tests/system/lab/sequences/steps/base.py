@@ -14,6 +14,7 @@ from tests.system.lab.sequences.model import Model
 
 HAS_SNAPSHOTS = "has the snapshots"
 REPLICA_OF_SHARED_DISK = "a VM with replicas cannot have"
+SNAPSHOTS_ACROSS_DRIVERS = "snapshots, which cannot move into or out of"
 DURING_MOVE = {"move": "is moving to"}
 DURING_DETACH = {"detach": "has not released"}
 

@@ -11,8 +11,8 @@ from blixard.model.vm import Power, VmSpec
 from blixard.model.volume import MIB
 from tests.system.lab.sequences.cluster import Cluster
 from tests.system.lab.sequences.model import (
-    POOLS,
-    SHARED_POOL,
+    RBD_POOL,
+    SHARED_POOLS,
     VMS_MAX,
     Backup,
     Disks,
@@ -46,11 +46,14 @@ class Clone(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms) < VMS_MAX:
             for snapshot in ("", *model.vms[vm].snapshots):
-                yield cls(vm, model.new_name("v"), snapshot, random.choice(("", *POOLS)))
+                yield cls(vm, model.new_name("v"), snapshot, random.choice(("", *model.pools)))
 
     def refusal(self, model: Model) -> str:
-        is_replicated = model.vms[self.vm].is_replicated
-        return REPLICA_OF_SHARED_DISK if is_replicated and self.pool == SHARED_POOL else ""
+        vm = model.vms[self.vm]
+        has_files, has_images = vm.pools != {RBD_POOL}, RBD_POOL in {*vm.pools, self.pool}
+        if self.snapshot and has_files and has_images:
+            return "cannot be cloned together"
+        return REPLICA_OF_SHARED_DISK if vm.is_replicated and self.pool in SHARED_POOLS else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         cluster.client.clone_vm(
@@ -111,7 +114,7 @@ class Restore(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         for name, backup in model.backups.items():
             if len(model.vms) < VMS_MAX and not backup.was_restored:
-                yield cls(model.new_name("v"), name, random.choice(("", *POOLS)))
+                yield cls(model.new_name("v"), name, random.choice(("", *model.pools)))
 
     def run(self, cluster: Cluster, model: Model) -> None:
         backup = model.backups[self.backup]
@@ -125,7 +128,7 @@ class Restore(Step):
         backup.was_restored = True
         disks = copied_disks(backup.disks, self.vm, self.pool)
         model.vms[self.vm] = Vm(
-            disks, Power.STOPPED, backup.is_replicated and self.pool != SHARED_POOL
+            disks, Power.STOPPED, backup.is_replicated and self.pool not in SHARED_POOLS
         )
 
 
@@ -145,7 +148,7 @@ class RestoreInPlace(Step):
         if current.power is Power.STOPPED and not current.snapshots:
             for name, backup in model.backups.items():
                 if backup.vm == vm and backup.disks.keys() == current.disks.keys():
-                    yield cls(vm, name, random.choice(("", *POOLS)))
+                    yield cls(vm, name, random.choice(("", *model.pools)))
 
     def run(self, cluster: Cluster, model: Model) -> None:
         cluster.client.restore_vm(
@@ -159,7 +162,7 @@ class RestoreInPlace(Step):
             label: replace(disk, pool=self.pool or vm.disks[label].pool)
             for label, disk in backup.disks.items()
         }
-        vm.is_replicated = backup.is_replicated and SHARED_POOL not in vm.pools
+        vm.is_replicated = backup.is_replicated and not vm.has_shared_disk
 
 
 @dataclass(frozen=True)
@@ -176,7 +179,7 @@ class Replicate(Step):
         yield cls(vm, 0 if model.vms[vm].is_replicated else 1)
 
     def refusal(self, model: Model) -> str:
-        is_shared = SHARED_POOL in model.vms[self.vm].pools
+        is_shared = model.vms[self.vm].has_shared_disk
         return REPLICA_OF_SHARED_DISK if self.replicas and is_shared else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:

@@ -11,9 +11,9 @@ from blixard.model.volume import MIB
 from tests.system.lab.sequences import guest
 from tests.system.lab.sequences.cluster import Cluster
 from tests.system.lab.sequences.model import (
-    POOLS,
+    RBD_POOL,
     ROOT,
-    SHARED_POOL,
+    SHARED_POOLS,
     Disk,
     Disks,
     Fill,
@@ -23,6 +23,7 @@ from tests.system.lab.sequences.steps.base import (
     DURING_MOVE,
     HAS_SNAPSHOTS,
     REPLICA_OF_SHARED_DISK,
+    SNAPSHOTS_ACROSS_DRIVERS,
     Step,
 )
 
@@ -113,7 +114,7 @@ class Attach(Step):
 
     def refusal(self, model: Model) -> str:
         vm = model.vms[self.vm]
-        is_shared = self._volume(model).pool == SHARED_POOL
+        is_shared = self._volume(model).pool in SHARED_POOLS
         return REPLICA_OF_SHARED_DISK if vm.is_replicated and is_shared else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
@@ -172,11 +173,13 @@ class Move(Step):
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         for label, disk in model.vms[vm].disks.items():
-            yield from (cls(vm, label, pool) for pool in POOLS if pool != disk.pool)
+            yield from (cls(vm, label, pool) for pool in model.pools if pool != disk.pool)
 
     def refusal(self, model: Model) -> str:
         vm = model.vms[self.vm]
-        return REPLICA_OF_SHARED_DISK if vm.is_replicated and self.pool == SHARED_POOL else ""
+        if vm.snapshots and RBD_POOL in {self.pool, vm.disks[self.disk].pool}:
+            return SNAPSHOTS_ACROSS_DRIVERS
+        return REPLICA_OF_SHARED_DISK if vm.is_replicated and self.pool in SHARED_POOLS else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         if self.disk == ROOT:

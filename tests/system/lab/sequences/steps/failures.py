@@ -14,7 +14,7 @@ from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_re
 from tests.system.lab.sequences.compare import check_all, file_difference
 from tests.system.lab.sequences.model import (
     ROOT,
-    SHARED_POOL,
+    SHARED_POOLS,
     Model,
     Vm,
 )
@@ -73,7 +73,7 @@ class FailOver(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         current = model.vms[vm]
         # A failover may lose a recent snapshot, whose metadata has not reached the pool yet.
-        if current.is_replicated or (current.pools == {SHARED_POOL} and not current.snapshots):
+        if current.is_replicated or (current.pools <= SHARED_POOLS and not current.snapshots):
             yield from (cls(vm) for _ in CutPower.candidates(model, vm, random))
 
     def run(self, cluster: Cluster, model: Model) -> None:

@@ -11,7 +11,6 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.vm.installer import INSTALLED
 from tests.system.lab.sequences.cluster import IMAGE, INSTALLER, TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
-    POOLS,
     ROOT,
     VMS_MAX,
     Disk,
@@ -41,7 +40,7 @@ class Create(Step):
     @classmethod
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms) < VMS_MAX:
-            for pool in (DEFAULT_POOL, *POOLS):
+            for pool in (DEFAULT_POOL, *model.pools):
                 yield from (cls(model.new_name("v"), pool, source) for source in ("image", "iso"))
 
     def run(self, cluster: Cluster, model: Model) -> None:

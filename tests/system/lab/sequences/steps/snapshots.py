@@ -9,6 +9,7 @@ from random import Random
 from blixard.model.vm import Power
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
+    RBD_POOL,
     ROOT,
     Model,
     Snapshot,
@@ -36,6 +37,11 @@ class TakeSnapshot(Step):
     def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
         if len(model.vms[vm].snapshots) < SNAPSHOTS_MAX:
             yield cls(vm, model.new_name("s"), random.randrange(2))
+
+    def refusal(self, model: Model) -> str:
+        vm = model.vms[self.vm]
+        has_memory = not self.disk_only and vm.power is not Power.STOPPED
+        return "cannot store a guest's memory" if has_memory and RBD_POOL in vm.pools else ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         cluster.client.create_snapshot(self.vm, self.name, disk_only=bool(self.disk_only))
