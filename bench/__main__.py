@@ -51,6 +51,7 @@ BENCHMARKS: Mapping[str, str] = {
     "raft_failover": "bench.consensus.leader_failover",
     "raft_log": "bench.consensus.log_storage",
     "raft_scale": "bench.consensus.scale",
+    "rbd": "bench.data_protection.rbd",
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
     "rolling": "bench.migration.rolling",

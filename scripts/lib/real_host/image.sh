@@ -2,13 +2,13 @@
 # The cached image of the real host, as two more layers on the lab's (scripts/lib/lab/layers.sh).
 # Neither contains Blixard, so a change of the code does not rebuild them.
 #
-#   disk    the lab's base with Debian's kernel, udev, AppArmor and an NFS server, as an ext4 image
+#   disk    the lab's base with Debian's kernel, udev, AppArmor, an NFS server and Ceph's client, as an ext4 image
 #   booted  the disk and the memory of that system after its first boot, which compiles the AppArmor
 #           profiles and lets libvirt probe QEMU. A run resumes from here instead of booting.
 
 readonly OPT_SIZE=1G # of the second disk, which holds /opt
 readonly KERNEL_PACKAGES=(linux-image-amd64 udev kmod apparmor libpam-systemd procps e2fsprogs pciutils
-    nfs-kernel-server lvm2 thin-provisioning-tools)
+    nfs-kernel-server lvm2 thin-provisioning-tools ceph-common qemu-block-extra)
 
 key_of_disk() {
     basename "$(layer base "$1")"
