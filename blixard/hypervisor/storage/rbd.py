@@ -5,8 +5,9 @@ See docs/development/decisions/112-rbd-disks.md.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 from msgspec.structs import replace
 
@@ -159,13 +160,25 @@ class RbdDriver:
         :param since: an earlier snapshot, to list only the changes since then.
         """
         disk = self.image(path)
-        async with disk.serve("--read-only", snapshot=snapshot) as client:
-            written = await disk.written_extents(snapshot, since)
+        async with AsyncExitStack() as stack:
+            try:
+                async with asyncio.TaskGroup() as group:  # each step starts a program
+                    written = group.create_task(disk.written_extents(snapshot, since))
+                    served = disk.serve("--read-only", snapshot=snapshot)
+                    client = await stack.enter_async_context(served)
+            except* BlixardError as errors:
+                raise errors.exceptions[0] from None
             covered_bytes = 0
             if not since and disk.name.kind == rbd_names.ROOT_DISK:
                 # A root disk that has moved here is not a clone, so its image's size is unknown.
                 covered_bytes = await _parent_bytes(disk, snapshot) or client.size_bytes
-            yield ExtentReader(client, written, base_bytes=covered_bytes, incremental=bool(since))
+            yield ExtentReader(
+                client, written.result(), base_bytes=covered_bytes, incremental=bool(since)
+            )
+        # Ceph does not tell a reader that its snapshot has been deleted, and may return other data.
+        if snapshot and await disk.info(snapshot) is None:
+            message = f"the snapshot {snapshot!r} of {path} was deleted while it was being read"
+            raise BlixardError(Code.CONFLICT, message)
 
     @asynccontextmanager
     async def open_writer(

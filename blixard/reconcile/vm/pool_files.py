@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, disks_of, has_shared_disk, root_disk
 
 
@@ -104,9 +105,25 @@ async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation |
             # Delete them here, or they would remain in the volumes, which outlive the VM.
             for snapshot in await backend.snapshots(vm.uuid) if has_shared_disk(state, vm) else ():
                 await backend.snapshot_delete(vm.uuid, snapshot.name)
+        await delete_volume_checkpoints(ports, vm)
     await backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))
     if vm.root_location:
         await remove_disk(ports, root_disk(vm))
+
+
+async def delete_volume_checkpoints(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Delete the checkpoints of a VM that is being deleted, if it has volumes in RBD pools.
+
+    The volumes outlive the VM, and each checkpoint would keep their old data in Ceph.
+    """
+    state = ports.state()
+    disks = disks_of(state, vm)
+    if all(capabilities_of(state, volume.location.pool).files for volume in disks[1:]):
+        return
+    await ports.pools.require_own(disk for disk in disks if disk.location.pool in state.pools)
+    with suppress(BlixardError):  # A missing or damaged disk must not block the deletion.
+        for chain in await ports.backend.chains(vm.uuid):
+            await ports.backend.delete_chain(vm.uuid, chain)
 
 
 async def discard_root_disk(ports: ReconcilePorts, uuid: str) -> None:
