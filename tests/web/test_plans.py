@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model.cluster import Role
 from tests.support.web.accessibility import assert_accessible
 from tests.support.web.browser import navigate
@@ -43,6 +44,33 @@ def test_a_new_pool_shows_the_result_of_each_host(
         expect(dialog.get_by_label("Path")).to_have_value(str(tmp_path))
     finally:
         cluster.client.delete_pool("checked")
+
+
+def test_an_rbd_pool_is_tested_in_the_plan_and_its_key_is_never_shown(
+    ui: Ui, cluster: WebCluster, rbd_pool: CephConnection
+) -> None:
+    page = ui.open("/pools")
+    press(page, "Create pool")
+    dialog = change(page, "pool.set")
+    dialog.get_by_label("Storage").select_option("rbd")
+    connection = {"spec.ceph_monitors": rbd_pool.monitors[0], "spec.ceph_user": rbd_pool.user}
+    names = {"spec.name": "ceph", "spec.ceph_pool": "missing"}
+    fill(dialog, **names, **connection, ceph_key=rbd_pool.key)
+    expect(dialog).to_contain_text("Ceph has no pool missing")
+    fill(dialog, **{"spec.ceph_pool": rbd_pool.pool})
+    expect(dialog.locator(".diff")).to_contain_text("+ driver: rbd")
+    assert rbd_pool.key not in (dialog.text_content() or "")
+    assert_accessible(page)
+    confirm(dialog)
+    try:
+        expect(row(page, "Pools", "ceph")).to_contain_text("Ceph RBD")
+        choose(page, "Actions for ceph", "Edit")
+        expect(dialog.get_by_label("Monitors")).to_have_value(rbd_pool.monitors[0])
+        fill(dialog, **{"spec.quotas_mib": "acme=2"})
+        confirm(dialog)
+        assert cluster.client.pool("ceph").spec.quotas_mib == {"acme": 2048}
+    finally:
+        cluster.client.delete_pool("ceph")
 
 
 def test_a_drain_shows_its_warnings_first_and_its_toast_expires(

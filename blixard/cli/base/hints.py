@@ -57,6 +57,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
             f"blixard node plan {session.member} lists all such VMs; --unmovable shut_down or "
             "--unmovable leave drains the node without migrating them"
         )
+    if error.field == "ceph_key":
+        return "--ceph-key-file reads the key from a file"
     if error.field == "without_nics":
         return "--without-nics omits the network interfaces"
     if error.field == "data_lost":

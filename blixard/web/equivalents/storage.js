@@ -157,22 +157,27 @@ function applyVolume({ name, size_mib, tenant, pool, absent, deletion_protection
 }
 
 /** @type {Mapping} */
-function setPool({ spec, update_mask, create_only }) {
+function setPool({ spec, update_mask, create_only, ceph_key }) {
   const { name, ...all } = spec;
   /** @type {Record<string, any>} */
   const fields = create_only
     ? nonEmpty(all)
     : Object.fromEntries(Object.entries(all).filter(([field]) => isEmpty(update_mask) || update_mask.includes(field)));
-  const { nodes, quotas_mib, ...flags } = fields;
+  const { nodes, quotas_mib, ceph_monitors, ...flags } = fields;
+  // The key is never displayed: the task reads a variable, and the command reads a file.
+  const cephOptions = nonEmpty({ ceph_monitors, ceph_key: ceph_key && new Expression("ceph_key") });
+  const cephFlags = nonEmpty({ "ceph-monitor": ceph_monitors, "ceph-key-file": ceph_key && "ceph.key" });
   const sizes = Object.entries(quotas_mib ?? {}).map(([tenant, mib]) => [tenant, size(mib)]);
   const quotas = quotas_mib && Object.fromEntries(sizes);
   const quota = quotas_mib && (sizes.length ? sizes.map((pair) => pair.join("=")) : [""]);
-  const options = { name, ...flags, nodes, quotas, ...(flags.tenant === "" && { tenant: "*" }) };
+  const options = { name, ...flags, ...cephOptions, nodes, quotas, ...(flags.tenant === "" && { tenant: "*" }) };
   const node = nodes?.length === 0 ? [""] : nodes;
   const negated = { "no-plain-directory": !create_only && flags.plain_directory === false };
   return {
     task: task(create_only ? "Create the pool" : "Change the pool", name, "pool", options),
-    commands: [command(create_only ? "pool create" : "pool update", [name], { ...flags, ...negated, node, quota })],
+    commands: [
+      command(create_only ? "pool create" : "pool update", [name], { ...flags, ...cephFlags, ...negated, node, quota }),
+    ],
   };
 }
 

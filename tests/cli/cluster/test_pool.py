@@ -76,7 +76,7 @@ async def test_an_rbd_pool_is_created_from_a_key_file_and_exported_without_its_k
     (empty_file := tmp_path / "empty.key").touch()
     create = ("pool", "create", "ceph", "--driver", "rbd", "--ceph-monitor", *rbd_pool.monitors)
     create += ("--ceph-pool", rbd_pool.pool, "--ceph-user", rbd_pool.user)
-    assert "--ceph-key-file: missing" in (await run(*create)).err
+    assert "--ceph-key-file reads the key" in (await run(*create)).err
     assert (await run(*create, "--ceph-key-file", str(key_file))).code == 0
     await cluster.node.until(lambda: bool(cluster.node.state.pools["ceph"].verified))
     listed = (await run("pool", "list")).out.splitlines()[1].split()

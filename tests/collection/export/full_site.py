@@ -6,6 +6,7 @@ import gzip
 from pathlib import Path
 from typing import Any
 
+from blixard.hypervisor.ceph.connection import CephConnection
 from tests.support.vm.archives import pack_tar
 from tests.support.vm.ovf import ovf_text
 
@@ -109,7 +110,7 @@ def write_sources(root: Path) -> dict[str, str]:
     }
 
 
-def tasks(root: Path) -> list[tuple[str, dict[str, Any]]]:
+def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any]]]:
     """Return the modules and options that build the site."""
     placement = {
         "strategy": "spread",
@@ -142,11 +143,18 @@ def tasks(root: Path) -> list[tuple[str, dict[str, Any]]]:
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
+    ceph = {
+        "ceph_monitors": list(rbd_pool.monitors),
+        "ceph_pool": rbd_pool.pool,
+        "ceph_user": rbd_pool.user,
+        "ceph_key": rbd_pool.key,
+    }
     return [
         ("cluster", {"placement": placement, "images": images}),
         ("vm_retention", {"keep": "7d"}),
         ("pool", {"name": "fast", "path": str(root / "fast"), "nodes": ["node2"], **directory}),
         ("pool", {"name": "nfs", "path": str(root / "nfs"), "shared": True, **directory, **SHOP}),
+        ("pool", {"name": "ceph", "driver": "rbd", "nodes": ["node3"], **ceph}),
         ("network", {"name": "backend", "subnet": "10.20.0.0/24", "mtu": 1400, **SHOP}),
         ("network", {"name": "lan", "bridge": "br0", "vlan": 7, "trunk": "10", "nodes": ["node1"]}),
         ("security_group", {"name": "web", **rules, **SHOP}),

@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import fields, replace
 
 from blixard.config.settings import Settings
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import VmSpec
 from blixard.model.vm_fields import BY_NAME
@@ -34,7 +35,7 @@ from tests.support.programs.daemon import scratch_directory
 pytestmark = pytest.mark.slow
 
 NOT_SETTINGS = {
-    "PoolRecord": "id revision reports verified",
+    "PoolRecord": "id revision reports verified ceph_key",
     "NetworkRecord": "number revision",
     "SecurityGroupRecord": "revision",
     "ImageRecord": "holders created_at_ms damaged manifest witnesses source is_iso",
@@ -129,9 +130,10 @@ def lint(playbook: Path) -> None:
 
 
 async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluster(
-    play: Play, tmp_path: Path
+    play: Play, tmp_path: Path, rbd_pool: CephConnection
 ) -> None:
     playbook, variables = tmp_path / "site.yml", full_site.write_sources(tmp_path)
+    variables["pool_ceph_ceph_key"] = rbd_pool.key
 
     def run(endpoint: str, *arguments: str) -> str:
         done = play(
@@ -141,7 +143,7 @@ async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluste
 
     def export(cluster: Cluster) -> dict[str, object]:
         endpoint = cluster.endpoints["node1"]
-        for module, options in full_site.tasks(tmp_path):
+        for module, options in full_site.tasks(tmp_path, rbd_pool):
             result_of(module, endpoint=endpoint, **options)
         assert not unused_settings(cluster.state("node1")), "use these fields in full_site.py"
         imported = cluster.state("node1").newest_image("imported")
@@ -152,6 +154,7 @@ async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluste
         done = run_command("export", BLIXARD_ENDPOINT=endpoint)
         assert (done.returncode, done.stderr) == (0, "")
         assert "correct-horse" not in done.stdout
+        assert rbd_pool.key not in done.stdout
         playbook.write_text(done.stdout)
         output = run(endpoint)
         assert re.search(r"changed=0 .* failed=0", output), output

@@ -68,9 +68,9 @@ export function PoolDialog({ base, onClose }) {
   const [driver, setDriver] = useState(old?.driver ?? "directory");
   const [ceph, setCeph] = useState(initialCephValues(old));
   const isRbd = driver === "rbd";
-  const storage = isRbd ? cephSettings(ceph, old) : values.path && {};
-  const spec = quotas_mib && storage && { ...values, quotas_mib, ...storage };
-  const request = spec && spec.name ? requestFor(spec, old, isRbd ? ceph.key : "") : null;
+  const storage = isRbd ? cephSettings(ceph, old) : values.path ? {} : null;
+  const spec = quotas_mib && storage ? { ...values, quotas_mib, ...storage } : null;
+  const request = spec?.name ? requestFor(spec, old, isRbd ? ceph.key : "") : null;
 
   /** @param {keyof Spec} field */
   const bind = (field) => ({
