@@ -60,7 +60,11 @@ class CephAccess:
         :raises BlixardError: UNAVAILABLE with the pool's problem.
         """
         async with self._locks[pool.id]:
-            self._results[pool.id] = await self._examine(pool)
+            result, last = await self._examine(pool), self._results.get(pool.id)
+            if result.problem and last and not last.problem:
+                # One slow reply, as during the restart of an OSD, must not disarm the pool's VMs.
+                result = await self._examine(pool)
+            self._results[pool.id] = result
         return self._latest(pool)
 
     async def probe(self, pool: PoolRecord) -> tuple[int, int]:

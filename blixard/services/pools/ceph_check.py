@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from blixard.hypervisor.ceph import probe
 from blixard.hypervisor.ceph.connection import connection_to
 from blixard.model import requests as r
@@ -41,11 +43,10 @@ async def require_usable(
     if not nodes:
         message = "none of the pool's nodes is reachable, so the connection cannot be tested"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="spec.nodes")
-    reply: r.CheckCephPoolReply
     if nodes[0] == node_ctx.node:
         reply = await check_ceph_pool(ctx, request)
     else:
-        reply = await node_ctx.call_peer(nodes[0], request)
+        reply = cast("r.CheckCephPoolReply", await node_ctx.call_peer(nodes[0], request))
     problem = reply.problem
     if not problem and old is not None and old.ceph_identity not in {"", reply.identity}:
         problem = probe.other_pool_message(connection_to(spec, "", key))

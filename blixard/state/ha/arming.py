@@ -26,6 +26,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import leases
 from blixard.state.outcome import Refused
+from blixard.state.pools import ceph_clients
 from blixard.state.tables import vms as vm_table
 
 RuleResult = tuple[ClusterState, str]
@@ -107,6 +108,7 @@ def after_disaster_recovery(state: ClusterState) -> ClusterState:
     then not be fenced, and a failover could make the VM run twice.
     """
     state = replace(_disarmed(state, state.vms.values()), leases=HashTrieMap())
+    state = ceph_clients.after_disaster_recovery(state)
     in_use = any(vm.spec.ha is HaMode.RESTART for vm in state.vms.values())
     return replace(state, ha_disarmed=state.ha_disarmed or in_use)
 

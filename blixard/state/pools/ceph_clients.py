@@ -92,6 +92,14 @@ def after_migration(state: ClusterState, uuid: str, source_epoch: int) -> Cluste
     return vm_table.put(state, replace(vm, ceph_clients=UNSET))
 
 
+def after_disaster_recovery(state: ClusterState) -> ClusterState:
+    """Invalidate all records, because a guest may have started again since the state was saved."""
+    for vm in sorted((vm for vm in state.vms.values() if vm.ceph_clients), key=lambda vm: vm.uuid):
+        assert vm.ceph_clients is not UNSET
+        state = vm_table.put(state, replace(vm, ceph_clients=replace(vm.ceph_clients, disks=None)))
+    return state
+
+
 def _require_own(state: ClusterState, command: c.Command, uuid: str, epoch: int) -> VmRecord:
     vm = state.vms.get(uuid)
     if vm is None or (vm.node, vm.permit_epoch) != (command.proposer, epoch):

@@ -10,7 +10,7 @@ from blixard.model.pool import PoolReport
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import leases
+from blixard.state.ha import arming, leases
 from blixard.state.ha.requirements import arming_blocker
 from blixard.state.pools import ceph_clients
 from blixard.state.tables import vms as vm_table
@@ -55,3 +55,8 @@ def test_a_vm_is_not_armed_if_no_other_node_may_blocklist(state: ClusterState) -
 def test_a_migration_drops_only_the_clients_of_its_source(state: ClusterState) -> None:
     assert ceph_clients.after_migration(state, VM, source_epoch=0).vms[VM].ceph_clients is UNSET
     assert ceph_clients.after_migration(state, VM, source_epoch=1).vms[VM].ceph_clients == RECORDED
+
+
+def test_a_disaster_recovery_invalidates_the_record(state: ClusterState) -> None:
+    recovered = arming.after_disaster_recovery(state)
+    assert NOT_RECORDED in ceph_clients.failover_blocker(recovered, recovered.vms[VM])
