@@ -12,11 +12,13 @@ import json
 import os
 import re
 import shutil
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model.errors import BlixardError, Code
+from blixard.syscalls import memfd_create
 
 Program = Literal["rbd", "rados", "ceph"]
 
@@ -59,7 +61,7 @@ async def run(
     :param deadline_seconds: None for work that grows with the size of a disk.
     :raises CephError: if the program is missing, fails or misses a deadline.
     """
-    with connection.key_descriptor() as key:
+    with _key_descriptor(connection) as key:
         options = _connection_options(connection, key, operation_seconds)
         process = await _start(program, [*options, *arguments], key)
     try:
@@ -102,6 +104,20 @@ async def run_json(
         return json.JSONDecoder().raw_decode(output.decode().lstrip())[0]
     except ValueError as error:
         raise CephError(f"{program} printed invalid JSON: {error}") from error
+
+
+@contextmanager
+def _key_descriptor(connection: CephConnection) -> Iterator[int]:
+    """Yield a file in memory that holds the key, for a child process to inherit.
+
+    The child reads ``/proc/self/fd/N``, so the key is in no argument and on no disk.
+    """
+    descriptor = memfd_create("ceph-key")
+    try:
+        os.write(descriptor, connection.key.encode())
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 def _connection_options(connection: CephConnection, key: int, seconds: int) -> list[str]:

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from blixard.model.pool import PoolSpec
-from blixard.syscalls import memfd_create
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,19 +23,6 @@ class CephConnection:
     pool: str
     user: str
     key: str = field(repr=False)
-
-    @contextmanager
-    def key_descriptor(self) -> Iterator[int]:
-        """Yield a file in memory that holds the key, for a child process to inherit.
-
-        The child reads ``/proc/self/fd/N``, so the key is in no argument and on no disk.
-        """
-        descriptor = memfd_create("ceph-key")
-        try:
-            os.write(descriptor, self.key.encode())
-            yield descriptor
-        finally:
-            os.close(descriptor)
 
 
 def connection_to(spec: PoolSpec, pool_id: str, key: str) -> CephConnection:
