@@ -9,8 +9,8 @@ import structlog
 from blixard.model.errors import BlixardError
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ceph_fencing import needs_listing, record_clients
 from blixard.reconcile.local_vms import LocalVms
-from blixard.reconcile.pools.ceph_fencing import needs_listing, record_clients
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.pools.ceph_clients import blocklisted_disks

@@ -36,6 +36,7 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.migration.data_path import Connection, connect
 from blixard.reconcile.migration.plan import abort_reason, aborted_state
 from blixard.reconcile.migration.ports import MigrationPorts
@@ -44,7 +45,6 @@ from blixard.reconcile.migration.shutdown import shut_down
 from blixard.reconcile.migration.source_changes import SourceChanges
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
-from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.migration_files import restore_source
 from blixard.reconcile.vm.plan import is_forced_off

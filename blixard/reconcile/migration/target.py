@@ -35,12 +35,12 @@ from blixard.model.replicated.commands import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
+from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
-from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots

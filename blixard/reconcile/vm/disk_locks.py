@@ -16,7 +16,7 @@ from blixard.hypervisor.host import locks
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.pools.ceph_fencing import fence_previous_node
+from blixard.reconcile.ceph_fencing import fence_previous_node
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.pools.ceph_clients import blocklisted_disks

@@ -25,8 +25,8 @@ from blixard.model.replicated.commands import (
 )
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
+from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.pending_changes import is_before_sending
-from blixard.reconcile.pools.ceph_fencing import prepare_new_clients
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import live_changes
 from blixard.reconcile.vm.addresses import plan_addresses

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.reconcile.pools import ceph_fencing
+from blixard.reconcile import ceph_fencing
 from blixard.state.pools import ceph_clients
 from tests.system.sim.ha.blocklist import BlocklistSearch
 from tests.system.sim.model_check import InvariantError

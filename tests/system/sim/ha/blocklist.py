@@ -27,7 +27,7 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm
-from blixard.reconcile.pools import ceph_fencing
+from blixard.reconcile import ceph_fencing
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import leases
 from blixard.state.pools.ceph_clients import is_complete
