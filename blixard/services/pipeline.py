@@ -25,6 +25,7 @@ from blixard.model.requests import (
     JoinClusterRequest,
     SetNodeBmcRequest,
     SetNotificationTargetRequest,
+    SetPoolRequest,
 )
 from blixard.model.syntax import request_id as ids
 from blixard.model.syntax import validate
@@ -428,6 +429,8 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
         request = replace(request, password=password, headers=header_fingerprints)
     if isinstance(request, SetNodeBmcRequest):
         request = replace(request, password=secrets.fingerprint(request.password))
+    if isinstance(request, SetPoolRequest) and request.ceph_key:
+        request = replace(request, ceph_key=secrets.fingerprint(request.ceph_key))
     spec = getattr(request, "spec", None)
     if isinstance(spec, VmSpec) and spec.user_data:
         spec = replace(spec, user_data=secrets.fingerprint(spec.user_data))

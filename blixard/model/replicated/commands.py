@@ -43,6 +43,7 @@ from blixard.model.replicated import (
     backup_operations,
     bmc,
     boot_traces,
+    ceph_clients,
     crashes,
     deleted_vms,
     ha,
@@ -196,6 +197,8 @@ ENCRYPTED_BACKUPS_LEVEL = 18
 """Feature level that adds encrypted backup stores, and the restore of single disks and files."""
 POOLS_LEVEL = 18
 """Feature level that adds storage pools."""
+RBD_LEVEL = 20
+"""Feature level that adds RBD pools, and fencing through Ceph's blocklist."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18
@@ -913,6 +916,8 @@ Body = (
     | pools.PutPool
     | pools.DropPool
     | pools.ReportPool
+    | ceph_clients.InvalidateCephClients
+    | ceph_clients.RecordCephClients
     | pools.BeginDiskMove
     | pools.EndDiskMove
     | pools.ForgetObsoleteDisk

@@ -23,6 +23,7 @@ from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
+from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
@@ -177,6 +178,8 @@ class VmRecord(Value, frozen=True):
     LIVE_CHANGES_LEVEL.
 
     `drill` is set only for the temporary VM of a restore drill.
+
+    `ceph_clients` is set only for a VM that has had high availability with a disk in an RBD pool.
     """
 
     name: str
@@ -229,6 +232,7 @@ class VmRecord(Value, frozen=True):
     generation_uuid: str | UnsetType = UNSET
     snapshot_scopes: dict[str, SnapshotScope] | UnsetType = UNSET
     drill: DrillOrigin | UnsetType = UNSET
+    ceph_clients: CephClients | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

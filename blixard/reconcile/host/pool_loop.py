@@ -3,6 +3,7 @@
 Each node writes a token file into a pool. In a shared pool, each node after the first becomes
 *verified* when an already verified node finds the new node's file. This proves that both nodes see
 the same file system. Verified nodes then run the tests of `blixard.reconcile.pools.lock_tester`.
+An RBD pool needs neither token files nor lock tests, because Ceph reports the pool's identity.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
@@ -26,6 +28,7 @@ from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.pools import ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.pools.paths import root_of
@@ -41,9 +44,11 @@ INTERVAL_SECONDS = 5.0
 
 def needs_report(recorded: PoolReport | None, current: PoolReport) -> bool:
     """Return whether a pool's state differs noticeably from the recorded state."""
-    if recorded is None or (recorded.token, recorded.problem) != (current.token, current.problem):
+    if recorded is None or replace(recorded, size_mib=0, free_mib=0) != replace(
+        current, size_mib=0, free_mib=0
+    ):
         return True
-    return recorded.fencing != current.fencing or not is_close(
+    return not is_close(
         (recorded.size_mib, recorded.free_mib), (current.size_mib, current.free_mib)
     )
 
@@ -103,8 +108,10 @@ class PoolLoop:
     def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
-        jobs = [self._run(name, wakeup, tester)]
-        if pool.spec.shared:
+        jobs = [self._run_rbd(name)] if pool.spec.is_rbd else [self._run(name, wakeup, tester)]
+        if pool.spec.capabilities.blocklist:
+            jobs += [CephClientLoop(ports, name).run(), LostLockRecovery(ports, name).run()]
+        elif pool.spec.shared:
             jobs += [tester.hold(), tester.observe(), LostLockRecovery(ports, name).run()]
         tasks = [spawn(job, name=f"pool {name}", on_failure=self._on_failure) for job in jobs]
         return _PoolTasks(tasks, wakeup, tester)
@@ -123,6 +130,34 @@ class PoolLoop:
                 await wait_for_event(wakeup, INTERVAL_SECONDS)
         finally:
             self._metrics.forget(name)
+
+    async def _run_rbd(self, name: str) -> None:
+        try:
+            while pool := self._ports.state().pools.get(name):
+                try:
+                    await self._report(pool, await self._examine_rbd(pool))
+                except BlixardError as error:
+                    _log.info("failed to report a pool", pool=name, error=str(error))
+                await asyncio.sleep(INTERVAL_SECONDS)
+        finally:
+            self._metrics.forget(name)
+
+    async def _examine_rbd(self, pool: PoolRecord) -> PoolReport:
+        ceph, last = self._ports.pools.ceph, pool.reports.get(self._ports.node, PoolReport())
+        try:
+            status = await ceph.refresh(pool)
+            may_blocklist = await ceph.may_blocklist(pool)
+        except BlixardError as error:
+            return PoolReport(
+                token=last.token, problem=error.message, may_blocklist=last.may_blocklist
+            )
+        return PoolReport(
+            token=status.identity,
+            size_mib=status.size_mib,
+            free_mib=status.free_mib,
+            warning=status.warning or UNSET,
+            may_blocklist=may_blocklist,
+        )
 
     async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:
         """Examine a pool and report a change. Return whether this node can use the pool."""
@@ -156,6 +191,13 @@ class PoolLoop:
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))
             tester.repeat()
+        return await self._report(pool, report, seen)
+
+    async def _report(
+        self, pool: PoolRecord, report: PoolReport, seen: tuple[str, ...] = ()
+    ) -> bool:
+        """Propose a report that has changed. Return whether this node can use the pool."""
+        ports, node, name = self._ports, self._ports.node, pool.spec.name
         is_usable = node in pool.verified and not report.problem
         self._metrics.update(name, report, verdict(pool, node).fencing, is_usable=is_usable)
         recorded = pool.reports.get(node)

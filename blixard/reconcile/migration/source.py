@@ -36,6 +36,7 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.migration.data_path import Connection, connect
 from blixard.reconcile.migration.plan import abort_reason, aborted_state
 from blixard.reconcile.migration.ports import MigrationPorts
@@ -488,11 +489,15 @@ class MigrationSource:
                 else:
                     # `_release_permit` may have revoked the permit without transferring it.
                     self._ports.permits.grant(vm.uuid, vm.permit_epoch)
-                    await self._ports.vms.backend.start(vm.uuid)
+                    await self._boot(vm)
                     reason = f"{reason}; the guest's process had exited and was restarted"
             elif self._operation.way is MigrationWay.RESTART:
-                await self._ports.vms.backend.start(vm.uuid)
+                await self._boot(vm)
         await self._advance(state, reason)
+
+    async def _boot(self, vm: VmRecord) -> None:
+        await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
+        await self._ports.vms.backend.start(vm.uuid)
 
     async def _restore_disks(self) -> bool:
         """Merge the migration's temporary files back into the disks.

@@ -35,6 +35,7 @@ from blixard.model.replicated.commands import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
+from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration import onto_replica
@@ -154,6 +155,8 @@ class MigrationTarget:
         if operation.way is MigrationWay.RESTART:
             await self._discard_stale_memory(vm)
         if should_run_on_target(operation, vm):
+            # If the source never confirmed the migration, its Ceph clients are fenced now.
+            await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
             await self._ports.vms.backend.start(vm.uuid)
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)

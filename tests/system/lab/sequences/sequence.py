@@ -11,7 +11,7 @@ from random import Random
 from typing import get_type_hints
 
 from blixard.model.vm import Power
-from tests.system.lab.sequences.model import Model
+from tests.system.lab.sequences.model import POOLS, POOLS_WITH_RBD, Model
 from tests.system.lab.sequences.steps import (
     backup_operations,
     copies,
@@ -61,9 +61,10 @@ _RACE_FACTOR = 2.5
 _REFUSAL_FACTOR = 0.2
 
 
-def generate(seed: int, count: int, *, long: bool = False) -> list[Step]:
+def generate(seed: int, count: int, *, long: bool = False, with_rbd: bool = False) -> list[Step]:
     """Return the first steps of a seed's endless sequence. `long` also draws `LONG_KINDS`."""
-    return list(islice(_random_steps(Random(seed), KINDS + LONG_KINDS * long), count))
+    pools = POOLS_WITH_RBD if with_rbd else POOLS
+    return list(islice(_random_steps(Random(seed), KINDS + LONG_KINDS * long, pools), count))
 
 
 def advance(model: Model, step: Step) -> None:
@@ -123,8 +124,10 @@ def coverage_gaps(steps: Iterable[Step]) -> set[str]:
     return gaps
 
 
-def _random_steps(random: Random, kinds: tuple[type[Step], ...]) -> Iterator[Step]:
-    model, unused = Model(), set(kinds)
+def _random_steps(
+    random: Random, kinds: tuple[type[Step], ...], pools: tuple[str, ...]
+) -> Iterator[Step]:
+    model, unused = Model(pools=pools), set(kinds)
     step = random.choice(list(lifecycle.Create.candidates(model, "", random)))
     while True:
         yield step
