@@ -37,7 +37,7 @@ HARMLESS = {
     "NODE": "reason",
     "NODE_INFO": "usage",
     "POLICY": "text",
-    "POOL": "path shared plain_directory",
+    "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key",
     "SECURITY_GROUP": "description ingress.description egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "

@@ -164,6 +164,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("network_unavailable", "network/lan", "update lan --node n1 --node n3", [lose_bridge]),
     ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
     ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),
+    ("pool_degraded", "pool/nas", "ceph health", [lambda world: world.add_pool(warning="full")]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
     ("image_damaged", "image/tiny:1", "repaired from another node", [damage_image]),
     ("ha_disarmed", "cluster", "ha arm", [lambda world: world.commit(SetHaArmed(armed=False))]),
