@@ -245,6 +245,7 @@ _CLUSTER = Group(
             *_commands("cluster.placement", "placement"),
             *_commands("cluster.platform", "platform"),
             *_commands("migration.balance", "balance"),
+            *_commands("cluster.load", "load"),
         ),
         "High availability": (_HA,),
         "Disaster recovery": (

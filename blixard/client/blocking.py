@@ -176,6 +176,7 @@ class Client:
     drain_node = _blocking(AsyncClient.drain_node)
     return_vms = _blocking(AsyncClient.return_vms)
     balance_cluster = _blocking(AsyncClient.balance_cluster)
+    balancing_status = _blocking(AsyncClient.balancing_status)
 
     create_snapshot = _blocking(AsyncClient.create_snapshot)
     delete_snapshot = _blocking(AsyncClient.delete_snapshot)

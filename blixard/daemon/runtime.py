@@ -28,6 +28,7 @@ from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
+    update_balancing_gauges,
     update_ha_gauges,
     update_health_gauges,
     update_host_gauges,
@@ -65,6 +66,7 @@ from blixard.services.base.ports import (
 )
 from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
+from blixard.services.migration.balancing import LoadEvaluator
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
 from blixard.usage.recorder import UsagePorts, UsageRecorder
@@ -250,6 +252,8 @@ class NodeRuntime:
             node.clocks,
             settings,
             bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
+            evaluate_load=LoadEvaluator(self.node_ctx, self.pipeline.authorizer).evaluate,
+            latest_load=self.node_ctx.latest_load,
             on_failure=on_failure,
         )
 
@@ -347,6 +351,7 @@ class NodeRuntime:
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
+        update_balancing_gauges(metrics, node.state, node.clocks, node_ctx.latest_load.evaluation)
         update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)
 

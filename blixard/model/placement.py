@@ -18,14 +18,26 @@ class Strategy(StrEnum):
     SPREAD = "spread"  # the node with the fewest VMs
 
 
+class BalanceMode(StrEnum):
+    """What the leader does about a node with a sustained high load."""
+
+    DISABLED = "disabled"
+    RECOMMEND = "recommend"  # reports the migrations that would relieve the node
+    AUTOMATIC = "automatic"  # also starts those migrations
+
+
 class PlacementRules(Value, frozen=True):
-    """The cluster's overcommit limits and placement strategy.
+    """The cluster's overcommit limits, placement strategy and load balancing.
 
     `host_memory_mib` is reserved for the host on each node. `memory_per_mille` limits the total
     guest memory, in thousandths of the memory that is not reserved. `cpus_per_mille` limits virtual
     CPUs relative to physical CPUs. `free_disk_per_mille` is the share of the disk that must stay
     free. If `enforced` is true, a request that exceeds a limit is rejected; otherwise it causes a
     warning.
+
+    For load balancing, a node is overloaded if its CPU or memory usage stays at
+    `balance_threshold_percent` or above. `balance_moves_per_hour` limits the automatic migrations
+    in the whole cluster.
     """
 
     strategy: Strategy = Strategy.MOST_FREE
@@ -34,6 +46,17 @@ class PlacementRules(Value, frozen=True):
     host_memory_mib: int = 512
     free_disk_per_mille: int = 50
     enforced: bool = True
+    balance_mode: BalanceMode = BalanceMode.DISABLED
+    balance_threshold_percent: int = 80
+    balance_moves_per_hour: int = 4
+
+    @property
+    def balancing(self) -> dict[str, object]:
+        """The settings of load balancing, by field name."""
+        return {name: getattr(self, name) for name in BALANCING_FIELDS}
+
+
+BALANCING_FIELDS = ("balance_mode", "balance_threshold_percent", "balance_moves_per_hour")
 
 
 ANY_NODE = "*"

@@ -29,6 +29,7 @@ from blixard.model.operation import (
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
+from blixard.observability.balancing_metrics import BalancingMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
@@ -117,6 +118,7 @@ class Metrics:
         )
         self.image_transfers = ImageTransferMetrics(self.registry)
         self.migrations = MigrationMetrics(self.registry)
+        self.balancing = BalancingMetrics(self.registry)
         self.replication = ReplicationMetrics(self.registry)
         self.ha = HaMetrics(self.registry)
         self.fencing = FencingMetrics(self.registry)

@@ -17,6 +17,7 @@ from msgspec.structs import asdict, replace
 from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
+from blixard.model.placement import BALANCING_FIELDS
 from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
@@ -307,6 +308,7 @@ def begin_migration_fields(
         f"from={record.source}",
         f"to={record.target}",
         f"way={record.way.value}",
+        *(() if body.balancing_reason is UNSET else ("reason=load_balancing",)),
     )
 
 
@@ -339,8 +341,10 @@ def resolve_operation_fields(
 def placement_rules_fields(
     before: ClusterState, command: c.Command, body: c.SetPlacementRules
 ) -> tuple[str, ...]:
-    """Return all placement rules."""
-    return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
+    """Return the placement rules. The load balancing settings are included if they change."""
+    omitted = BALANCING_FIELDS if body.balancing_author is UNSET else ()
+    rules = asdict(body.rules)
+    return tuple(f"{name}={value}" for name, value in rules.items() if name not in omitted)
 
 
 def cordon_fields(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
+from blixard.model.balancing import BalancingRecord
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
@@ -139,6 +140,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     operations: HashTrieMap[str, OperationRecord] = HashTrieMap()
     platforms: HashTrieMap[int, Platform] = HashTrieMap()
     placement_rules: PlacementRules = PlacementRules()
+    balancing: BalancingRecord = BalancingRecord()
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
     wrong_clocks: HashTrieSet[str] = HashTrieSet()

@@ -15,6 +15,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 from rpds import HashTrieMap, HashTrieSet, Queue
 
+from blixard.model.balancing import BalancingRecord
 from blixard.model.base import Value
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
@@ -38,7 +39,12 @@ from blixard.model.replicated.records import (
     TokenRecord,
     VmRecord,
 )
-from blixard.model.replicated.stored_spec import stored, stored_image, stored_rules
+from blixard.model.replicated.stored_spec import (
+    stored,
+    stored_image,
+    stored_placement_rules,
+    stored_rules,
+)
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
@@ -101,6 +107,7 @@ class Snapshot(Value, frozen=True):
     health: dict[str, NodeHealth] | UnsetType = UNSET
     deleted_vms: list[DeletedVmRecord] | UnsetType = UNSET
     vm_retention_seconds: int | UnsetType = UNSET
+    balancing: BalancingRecord | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -157,8 +164,11 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             platforms=sorted(state.platforms.values(), key=lambda record: record.number) or UNSET,
             operations=sorted(state.operations.values(), key=lambda record: record.id) or UNSET,
             placement_rules=(
-                UNSET if state.placement_rules == PlacementRules() else state.placement_rules
+                UNSET
+                if state.placement_rules == PlacementRules()
+                else stored_placement_rules(state.placement_rules)
             ),
+            balancing=UNSET if state.balancing == BalancingRecord() else state.balancing,
             rooms=sorted(state.rooms.values(), key=lambda record: record.node) or UNSET,
             cordons=sorted(state.cordons.values(), key=lambda record: record.node) or UNSET,
             wrong_clocks=sorted(state.wrong_clocks) or UNSET,
@@ -260,6 +270,7 @@ def decode(data: bytes) -> ClusterState:
         platforms=HashTrieMap({record.number: record for record in snapshot.platforms or ()}),
         operations=HashTrieMap({record.id: record for record in snapshot.operations or ()}),
         placement_rules=snapshot.placement_rules or PlacementRules(),
+        balancing=snapshot.balancing or BalancingRecord(),
         rooms=HashTrieMap({record.node: record for record in snapshot.rooms or ()}),
         cordons=HashTrieMap({record.node: record for record in snapshot.cordons or ()}),
         wrong_clocks=HashTrieSet(snapshot.wrong_clocks or ()),

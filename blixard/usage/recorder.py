@@ -32,6 +32,7 @@ from blixard.state.cluster import ClusterState
 from blixard.usage.history import HOST, UsageHistory
 from blixard.usage.host import read_host_counters
 from blixard.usage.rates import newest_sample_ms, usage_between
+from blixard.usage.recent import RECENT_ROUNDS
 
 T = TypeVar("T")
 
@@ -60,7 +61,8 @@ class UsagePorts:
 class UsageRecorder:
     """Samples from `start` until `close`. `on_failure` is called if a loop itself crashes.
 
-    `newest` holds the samples of the last round, by subject: `HOST` or the UUID of a VM.
+    `newest` holds the samples of the last round, by subject: `HOST` or the UUID of a VM. `recent`
+    holds the rounds of the last minutes, oldest first.
     """
 
     def __init__(self, ports: UsagePorts, *, on_failure: Callable[[BaseException], None]) -> None:
@@ -76,6 +78,7 @@ class UsageRecorder:
         self._storage_bytes = (0, 0)
         self._can_sample = self._can_write = True
         self.newest: Mapping[str, Usage] = {}
+        self.recent: deque[Mapping[str, Usage]] = deque(maxlen=RECENT_ROUNDS)
 
     def start(self) -> None:
         """Start sampling the host."""
@@ -132,6 +135,7 @@ class UsageRecorder:
                 if usage is not None:
                     samples[subject] = usage
         self._previous, self.newest = counters or self._previous, samples
+        self.recent.append(samples)
         self._backlog.append(samples)
         if self._history_thread is not None and len(self._backlog) == 1:
             self._history_thread.submit(self._write_backlog)

@@ -208,6 +208,7 @@ NODE_ONLY_METHODS = {
     "OperationService/MeasureVm",
     "UsageService/GetLocalUsage",
     "UsageService/ListLocalUsage",
+    "UsageService/GetRecentUsage",
     "PoolService/CheckPoolPath",
     "ProblemService/GetNodeObservations",
     "OperationService/ProbeMigration",

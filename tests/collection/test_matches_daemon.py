@@ -155,7 +155,8 @@ WITHOUT_A_MODULE = {
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
-        "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath"
+        "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath "
+        "GetRecentUsage"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "

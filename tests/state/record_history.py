@@ -41,7 +41,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
+from blixard.model.placement import BalanceMode, PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools
@@ -67,7 +67,7 @@ from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.ha_history import append_ha_commands
 from tests.state.session_history import append_session_commands
 from tests.state.test_recorded_history import code_of
-from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.migration.operations import advance_migration, begin_migration, migration_record
 from tests.support.network.web_server import file, web_server
 from tests.support.vm.backups import create_known_backup
@@ -134,6 +134,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await schedules(node)
     await drains(node)
     await membership(node)
+    await load_balancing(node)
 
 
 async def installation(node: InProcessNode) -> None:
@@ -555,6 +556,31 @@ async def schedules(node: InProcessNode) -> None:
     await node.propose(DropSchedule(name="dropped", expect_revision=2))
     limited = QuotaRecord(tenant="timed", limits=Amounts(), backup_limits=BackupAmounts(backups=3))
     await node.propose(c.PutQuota(quota=limited))
+
+
+async def load_balancing(node: InProcessNode) -> None:
+    """Propose automatic migrations while disabled, within the limit per hour, and beyond it."""
+    await node.apply("busy", image="tiny", on_node="n1")
+    await node.until(lambda: node.vm("busy").report.state is VmState.STOPPED)
+    await node.join(12)
+    await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n12")), "n12")
+    before = node.state.placement_rules
+    automatic = replace(before, balance_mode=BalanceMode.AUTOMATIC, balance_moves_per_hour=1)
+    for number, rules in enumerate((before, automatic, automatic)):
+        await node.propose(
+            c.SetPlacementRules(rules=rules, balancing_author=ROLES[Role.ADMIN].encode())
+        )
+        vm = node.vm("busy")
+        migration = migration_record(f"000000b{number}", vm.uuid, source="n1", target="n12")
+        body = c.BeginMigration(
+            operation=migration, expect_revision=vm.revision, balancing_reason="n1 is overloaded"
+        )
+        if (await node.propose(body)).code is None:
+            await advance_migration(
+                node, migration.id, "n1", OperationState.PREPARING, OperationState.FAILED
+            )
+            await node.propose(c.TidyOperation(id=migration.id, node="n12"), "n12")
+    assert len(node.state.balancing.history) == 1
 
 
 async def drains(node: InProcessNode) -> None:

@@ -51,6 +51,20 @@ def test_only_administrators_download_the_support_archive(ui: Ui) -> None:
     expect(page.get_by_text("Support archive downloaded")).to_be_visible()
 
 
+def test_an_administrator_enables_load_balancing(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open("/hosts")
+    press(page, "Configure")
+    dialog = change(page, "host.balancing")
+    dialog.get_by_label("Mode").select_option("recommend")
+    dialog.get_by_label("Threshold in percent").fill("70")
+    expect(dialog.locator("[data-equivalent=ansible]")).to_contain_text("balance_threshold: 70")
+    assert_accessible(page)
+    confirm(dialog)
+    expect(page.get_by_text("no node has 15 minutes of usage yet")).to_be_visible()
+    rules = cluster.client.placement_rules().rules
+    assert (rules.balance_mode, rules.balance_threshold_percent) == ("recommend", 70)
+
+
 def test_drain_shows_its_plan_first_and_the_vms_return(ui: Ui, cluster: WebCluster) -> None:
     start_vm(cluster, "movable", "n2")
     start_vm(cluster, "stuck", "n2")

@@ -1,4 +1,4 @@
-"""``blixard cluster placement``: shows and changes the overcommit limits and the strategy."""
+"""``blixard cluster placement``: shows and changes the cluster's placement rules."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs
 from blixard.cli.base.values import size_mib
+from blixard.cli.views.balancing import describe_settings
 from blixard.cli.views.nodes import node_table
 from blixard.model.cluster import Node
-from blixard.model.placement import PlacementRules, Strategy
+from blixard.model.placement import BalanceMode, PlacementRules, Strategy
 from blixard.model.requests import PlacementRulesReply
 
 _STRATEGIES = {
@@ -64,8 +65,27 @@ async def placement(
             "--enforce/--no-enforce", help="Refuse VMs that exceed the limits, or only warn."
         ),
     ] = None,
+    balance_mode: Annotated[
+        BalanceMode | None,
+        typer.Option(help="Whether to recommend or to start migrations off overloaded nodes."),
+    ] = None,
+    balance_threshold: Annotated[
+        int | None,
+        typer.Option(
+            min=20,
+            max=100,
+            metavar="PERCENT",
+            help="Sustained CPU or memory usage from which a node is overloaded.",
+        ),
+    ] = None,
+    balance_moves_per_hour: Annotated[
+        int | None,
+        typer.Option(
+            min=1, max=60, metavar="N", help="Maximum number of automatic migrations per hour."
+        ),
+    ] = None,
 ) -> None:
-    """Show or change overcommit limits and placement strategy.
+    """Show or change overcommit, strategy and load balancing.
 
     Setting any limit turns on enforcement of all limits, so a VM that would exceed one is refused.
     Pass --no-enforce to get only a warning. Running guests are not affected, even on a node that
@@ -74,6 +94,7 @@ async def placement(
     Examples:
         blixard cluster placement
         blixard cluster placement --memory-overcommit 1.2 --strategy spread
+        blixard cluster placement --balance-mode recommend
     """
     given = {
         "memory_per_mille": _per_mille(memory_overcommit, 1000),
@@ -82,6 +103,9 @@ async def placement(
         "free_disk_per_mille": _per_mille(free_disk, 10),
         "strategy": strategy,
         "enforced": enforce,
+        "balance_mode": balance_mode,
+        "balance_threshold_percent": balance_threshold,
+        "balance_moves_per_hour": balance_moves_per_hour,
     }
     changes = {key: value for key, value in given.items() if value is not None}
     client = session.client
@@ -115,5 +139,6 @@ def _details(reply: PlacementRulesReply, nodes: tuple[Node, ...]) -> str:
             "exceeding a limit",
             "is refused" if rules.enforced else "causes a warning, until a limit is set",
         ),
+        ("load balancing", describe_settings(rules)),
     )
     return "\n".join((pairs(lines), node_table(nodes)))

@@ -30,6 +30,14 @@ async def balance(
     at_once: Concurrency = 0,
     deadline: Deadline = None,
     detach: Detach = False,
+    by_load: Annotated[
+        bool,
+        typer.Option(
+            "--by-load",
+            help="Relieve the nodes with a sustained high CPU or memory usage, instead of evening "
+            "out the allocated memory.",
+        ),
+    ] = False,
 ) -> None:
     """Rebalance the cluster by migrating VMs between nodes.
 
@@ -40,9 +48,16 @@ async def balance(
     Examples:
         blixard cluster balance --dry-run
         blixard cluster balance --apply --moves 3
+        blixard cluster balance --by-load --dry-run
     """
     reply = await session.client.balance_cluster(
-        moves=moves, at_once=at_once, deadline_seconds=deadline or 0, dry_run=dry_run
+        moves=moves,
+        at_once=at_once,
+        deadline_seconds=deadline or 0,
+        dry_run=dry_run,
+        by_load=by_load,
     )
     nothing = "the cluster is balanced: no migration would improve it enough"
+    if by_load:
+        nothing = "no node is overloaded, or no migration would relieve it"
     await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)

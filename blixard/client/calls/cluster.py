@@ -66,7 +66,7 @@ class ClusterCalls(Calls):
         return await self._unary(r.RaisePlatformRequest(dry_run=dry_run), r.PlatformReply)
 
     async def placement_rules(self) -> r.PlacementRulesReply:
-        """Return the cluster's overcommit limits and placement strategy."""
+        """Return the cluster's overcommit limits, placement strategy and load balancing."""
         return await self._unary(r.GetPlacementRulesRequest(), r.PlacementRulesReply)
 
     async def set_placement_rules(

@@ -103,6 +103,7 @@ class NodeCalls(Calls):
         at_once: int = 0,
         deadline_seconds: float = 0.0,
         dry_run: bool = False,
+        by_load: bool = False,
     ) -> r.PlanReply:
         """Start migrating VMs to even out the load across the nodes.
 
@@ -110,8 +111,18 @@ class NodeCalls(Calls):
         `drain_node`.
 
         :param moves: the maximum number of migrations; 0 allows as many as improve the balance.
+        :param by_load: relieve the nodes with a sustained high CPU or memory usage, instead of
+            evening out the allocated memory.
         """
         request = r.BalanceClusterRequest(
-            moves=moves, at_once=at_once, deadline_seconds=deadline_seconds, dry_run=dry_run
+            moves=moves,
+            at_once=at_once,
+            deadline_seconds=deadline_seconds,
+            dry_run=dry_run,
+            by_load=by_load,
         )
         return await self._unary(request, r.PlanReply)
+
+    async def balancing_status(self) -> r.BalancingStatusReply:
+        """Return the nodes' load, and the migrations that load balancing recommends or has made."""
+        return await self._unary(r.GetBalancingStatusRequest(), r.BalancingStatusReply)

@@ -6,17 +6,19 @@ Every node runs these loops, but most of them act only while this node is the le
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.timekeeping import make_clock_loop
+from blixard.model.balancing import LoadEvaluation
 from blixard.model.errors import BlixardError
 from blixard.model.requests import HealthCheckRequest
 from blixard.reconcile.cluster.clock_report_loop import ClockReportLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.liveness_loop import LivenessLoop, LivenessPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
+from blixard.reconcile.drain.balancing_loop import BalancingLoop, LatestLoad
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.drain.steps import ConcurrencyLimits
@@ -29,7 +31,7 @@ from blixard.services.base.node_context import PeerCaller
 
 
 class LeaderLoops:
-    """The loops for membership, liveness, clock skew, failover and batch operations.
+    """The loops for membership, liveness, clock skew, failover, balancing and batch operations.
 
     A batch operation acts on many VMs, for example to move all VMs off a node.
 
@@ -45,6 +47,8 @@ class LeaderLoops:
         settings: Settings,
         *,
         bmc_ports: BmcPorts,
+        evaluate_load: Callable[[], Awaitable[LoadEvaluation]],
+        latest_load: LatestLoad,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         async def is_reachable(node: str) -> bool:
@@ -101,6 +105,7 @@ class LeaderLoops:
             ),
             BatchLoop(batch_ports, on_failure=on_failure),
             DeadlineLoop(batch_ports, on_failure=on_failure),
+            BalancingLoop(batch_ports, evaluate_load, latest_load, on_failure=on_failure),
             HaLeaderLoop(ha_ports, on_failure=on_failure),
         )
 

@@ -12,6 +12,7 @@ from msgspec import UNSET
 from blixard.config.time_zones import zone_or_utc
 from blixard.consensus.raft.membership import RaftStatus
 from blixard.images.store import ImageStore
+from blixard.model.balancing import LoadEvaluation
 from blixard.model.errors import BlixardError
 from blixard.model.ha import LeaseState
 from blixard.model.operation import OperationRecord, OperationState
@@ -25,6 +26,7 @@ from blixard.services.cluster.certificates import certificate_reply
 from blixard.services.views.ha import host_losses
 from blixard.services.views.replication import is_lagging, replication_lag_seconds
 from blixard.state.cluster import ClusterState
+from blixard.state.migration import balancing
 from blixard.state.replication import split_brains
 from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.vm.disk_damage import known_damage
@@ -101,6 +103,15 @@ async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -
     # Use a thread, because `host_losses` simulates the failure of each host, which involves all
     # VMs.
     metrics.ha.set_losses(await asyncio.to_thread(host_losses, state, now_ms))
+
+
+def update_balancing_gauges(
+    metrics: Metrics, state: ClusterState, clocks: Clocks, evaluation: LoadEvaluation | None
+) -> None:
+    """Update the gauges of load balancing. Only the leader has an evaluation."""
+    last_hour = balancing.migrations_within(state, balancing.HOUR_MS, clocks.age_ms(state.age_ms))
+    metrics.balancing.moves_last_hour.set(len(last_hour))
+    metrics.balancing.set_evaluation(evaluation or LoadEvaluation())
 
 
 def update_health_gauges(metrics: Metrics, health: NodeHealth) -> None:

@@ -58,7 +58,13 @@ from blixard.model.replicated.records import (
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.replicated.stored_spec import stored, stored_image, stored_rules, stored_spec
+from blixard.model.replicated.stored_spec import (
+    stored,
+    stored_image,
+    stored_placement_rules,
+    stored_rules,
+    stored_spec,
+)
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -179,6 +185,8 @@ ONTO_REPLICA_LEVEL = STREAMING_LEVEL
 
 Only the changed blocks are sent. Afterwards, the disks on the source node serve as the replica.
 """
+BALANCING_LEVEL = 20
+"""Feature level that adds load balancing."""
 RATE_LIMITS_LEVEL = 18
 """Feature level that adds a VM's limits for disk I/O and network rate."""
 SNAPSHOT_MIGRATION_LEVEL = 18
@@ -651,12 +659,14 @@ class PutPlatform(Value, frozen=True, tag="put_platform"):
 class BeginMigration(Value, frozen=True, tag="begin_migration"):
     """Starts the migration of a VM at `expect_revision`. The source node then drives it.
 
-    `forced` is True if an advisory check was overridden; otherwise UNSET.
+    `forced` is True if an advisory check was overridden; otherwise UNSET. `balancing_reason` is set
+    if load balancing starts the migration, which then counts toward the limit per hour.
     """
 
     operation: OperationRecord
     expect_revision: int
     forced: bool | UnsetType = UNSET
+    balancing_reason: str | UnsetType = UNSET
 
 
 class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
@@ -731,9 +741,13 @@ class TidyOperation(Value, frozen=True, tag="tidy_operation"):
 
 
 class SetPlacementRules(Value, frozen=True, tag="set_placement_rules"):
-    """Replaces the cluster's capacity limits and placement strategy."""
+    """Replaces the cluster's placement rules.
+
+    `balancing_author` is the encoded principal of a caller who changes the load balancing settings.
+    """
 
     rules: PlacementRules
+    balancing_author: bytes | UnsetType = UNSET
 
 
 class ReportRoom(Value, frozen=True, tag="report_room"):
@@ -947,6 +961,8 @@ def encode(command: Command) -> bytes:
         command = replace(command, body=replace(body, spec=stored_spec(body.spec)))
     elif isinstance(body, SetImageRules):
         command = replace(command, body=replace(body, rules=stored_rules(body.rules)))
+    elif isinstance(body, SetPlacementRules):
+        command = replace(command, body=replace(body, rules=stored_placement_rules(body.rules)))
     return _encoder.encode(command)
 
 

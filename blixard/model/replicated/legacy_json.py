@@ -12,6 +12,7 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"by_load":false}',
     b',"expect_revision":0}',
     b',"wait_for_move":false}',
     b',"deletion_protection":null}',
@@ -64,10 +65,16 @@ def _empty_vm_suffixes() -> list[bytes]:
     return [b"," + msgspec.json.encode(batch)[1:] for batch in reversed(batches.values())]
 
 
-_EMPTY_SPEC_SUFFIXES = (*_empty_vm_suffixes(), b',"streaming":false}')
-"""The endings of encoded VM specs and image rules whose newer fields are empty, newest first."""
+_EMPTY_SPEC_SUFFIXES = (
+    *_empty_vm_suffixes(),
+    b',"streaming":false}',
+    b',"balance_mode":"disabled","balance_threshold_percent":80,"balance_moves_per_hour":4}',
+    # Protobuf decodes an absent number as 0, and not as the field's default.
+    b',"balance_mode":"disabled","balance_threshold_percent":0,"balance_moves_per_hour":0}',
+)
+"""The endings of encoded VM specs and rules whose newer fields are empty, newest first."""
 _SPEC_FIELDS = ("spec", "rules")
-"""The request fields that can hold a VM spec or image rules. These fields never hold a map."""
+"""The request fields that can hold a VM spec or rules. These fields never hold a map."""
 
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 

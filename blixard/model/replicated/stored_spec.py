@@ -1,4 +1,4 @@
-"""Converts VM specs, images and image rules to their stored form, which omits empty newer fields.
+"""Converts VM specs, images and rules to their stored form, which omits empty newer fields.
 
 Equal states then have the same encoding and digest, whichever version wrote them. A member that
 runs an older version can also read any command that uses no newer field.
@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from blixard.model.image import ImageRules
+from blixard.model.placement import BALANCING_FIELDS, PlacementRules
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import VmSpec
 
@@ -25,6 +26,10 @@ _EMPTY_VALUES = astuple(VmSpec())
 _RulesBeforeStreaming: Any = msgspec.defstruct(
     "StoredRules", [(name, Any) for name in ImageRules.__struct_fields__[:-1]]
 )
+_FIELDS_BEFORE_BALANCING = [
+    name for name in PlacementRules.__struct_fields__ if name not in BALANCING_FIELDS
+]
+_RulesBeforeBalancing = msgspec.defstruct("StoredPlacementRules", _FIELDS_BEFORE_BALANCING)
 
 
 def stored(vm: VmRecord) -> VmRecord:
@@ -51,6 +56,14 @@ def stored_rules(rules: ImageRules) -> ImageRules:
     if rules.streaming:
         return rules
     return cast("ImageRules", _RulesBeforeStreaming(*astuple(rules)[:-1]))
+
+
+def stored_placement_rules(rules: PlacementRules) -> PlacementRules:
+    """Return the placement rules in stored form. Use the result only for encoding."""
+    if rules.balancing != PlacementRules().balancing:
+        return rules
+    values = (getattr(rules, name) for name in _FIELDS_BEFORE_BALANCING)
+    return cast("PlacementRules", _RulesBeforeBalancing(*values))
 
 
 @cache

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from blixard.model.balancing import BalancingMigration, LoadEvaluation
 from blixard.model.base import Value
 from blixard.model.cluster import Node
 from blixard.model.operation import Operation, Unmovable
@@ -89,12 +90,29 @@ class ReturnVmsRequest(Value, frozen=True):
 
 
 class BalanceClusterRequest(Value, frozen=True):
-    """`moves` is the maximum number of migrations; 0 allows as many as improve the balance."""
+    """`moves` is the maximum number of migrations; 0 allows as many as improve the balance.
+
+    `by_load` relieves the nodes with a sustained high load, whatever their allocation.
+    """
 
     moves: int = 0
     at_once: int = 0
     deadline_seconds: float = 0.0
     dry_run: bool = False
+    by_load: bool = False
+
+
+class GetBalancingStatusRequest(Value, frozen=True):
+    pass
+
+
+class BalancingStatusReply(Value, frozen=True):
+    """`migrations` are the latest automatic migrations of the last day, newest first."""
+
+    rules: PlacementRules = PlacementRules()
+    evaluation: LoadEvaluation = LoadEvaluation()
+    moves_last_hour: int = 0
+    migrations: tuple[BalancingMigration, ...] = ()
 
 
 class PlanReply(Value, frozen=True):

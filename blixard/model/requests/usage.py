@@ -8,6 +8,8 @@ from blixard.model.base import Value
 
 USAGE_SAMPLE_SECONDS = 10
 """The time between two samples."""
+RECENT_MINUTES = 15
+"""The length of the period whose usage load balancing evaluates."""
 
 
 class UsageRange(StrEnum):
@@ -151,3 +153,25 @@ class ListLocalUsageReply(Value, frozen=True):
     host: Usage | None = None
     vms: tuple[VmUsage, ...] = ()
     total_vms: int = 0
+
+
+class RecentUsage(Value, frozen=True):
+    """The average usage of the VM `uuid` or of a host in each recent minute, oldest first."""
+
+    uuid: str = ""
+    busy_cpus: tuple[float, ...] = ()
+    memory_used_bytes: tuple[int, ...] = ()
+    sample_counts: tuple[int, ...] = ()
+
+
+class GetRecentUsageRequest(Value, frozen=True):
+    """Asks a node for its usage in the `RECENT_MINUTES` before `end_ms`."""
+
+    end_ms: int = 0
+
+
+class GetRecentUsageReply(Value, frozen=True):
+    """`vms` includes the VMs that have left the node during the period."""
+
+    host: RecentUsage = RecentUsage()
+    vms: tuple[RecentUsage, ...] = ()

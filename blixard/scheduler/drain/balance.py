@@ -108,7 +108,7 @@ def _select_migrations(
     """Yield each VM, its target and the reason, assuming that earlier migrations are done."""
     constrained = (vm for vm in state.visible_vms() if vm.spec.placement != _UNCONSTRAINED)
     for vm in sorted(constrained, key=lambda vm: vm.name):
-        if not _can_migrate(state, vm, excluded_vms) or not (why := placement_violation(state, vm)):
+        if not can_migrate(state, vm, excluded_vms) or not (why := placement_violation(state, vm)):
             continue
         chosen = choose_target(
             state, vm, MigrationWay.LIVE, excluded_nodes=excluded_nodes.get(vm.uuid, ())
@@ -119,9 +119,7 @@ def _select_migrations(
             yield vm, chosen.node, f"{why}; node {chosen.node} satisfies the placement rules"
     if state.placement_rules.strategy is Strategy.LEAST_FREE:
         return  # this strategy packs nodes on purpose
-    nodes = sorted(
-        _node_load(state, name) for name in state.nodes if _is_eligible_node(state, name)
-    )
+    nodes = sorted(_node_load(state, name) for name in state.nodes if is_eligible_node(state, name))
     while nodes and nodes[-1].percent - nodes[0].percent >= BALANCED_SPREAD_PERCENT:
         fullest = nodes.pop()
         reachable = (node for node in nodes if can_connect(state, fullest.name, node.name))
@@ -162,7 +160,7 @@ def _best_migration(
     """
     candidates = []
     for vm in state.vms_on(fullest.name):
-        if not _can_migrate(state, vm, excluded_vms):
+        if not can_migrate(state, vm, excluded_vms):
             continue
         mib = taken_of_host(vm).memory_mib
         for target in emptiest:
@@ -180,7 +178,7 @@ def _best_migration(
     return None
 
 
-def _can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str]) -> bool:
+def can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str]) -> bool:
     """Return whether rebalancing may migrate the VM: it is on, settled and has no home node."""
     return (
         vm.home is UNSET
@@ -188,11 +186,12 @@ def _can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str
         and vm.uuid not in excluded_vms
         and vm.settled
         and effective_power(vm) is not Power.STOPPED
-        and _is_eligible_node(state, vm.node)
+        and is_eligible_node(state, vm.node)
     )
 
 
-def _is_eligible_node(state: ClusterState, node: str) -> bool:
+def is_eligible_node(state: ClusterState, node: str) -> bool:
+    """Return whether rebalancing may migrate VMs from and to the node."""
     is_down = state.nodes[node].silent_since_ms or unhealthy_reason(state, node)
     return node not in state.cordons and not is_down
 

@@ -17,6 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.reconcile.drain.balancing_loop import LatestLoad
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.secretbox import SecretBox
@@ -63,6 +64,7 @@ class NodeContext:
     stop_timeout_seconds: int
     pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""
+    latest_load: LatestLoad = field(default_factory=LatestLoad)
 
     cluster_ports: ClusterPorts
     image_ports: ImagePorts

@@ -1,4 +1,4 @@
-"""Gets and sets the capacity and overcommit rules, and warns about nodes that exceed them."""
+"""Gets and sets the placement rules, and warns about nodes that exceed their limits."""
 
 from __future__ import annotations
 
@@ -32,6 +32,8 @@ async def set_placement_rules(
     """Change the rules that the update mask names.
 
     Setting a limit also turns enforcement on, unless the request sets `enforced` itself.
+    A caller who changes the load balancing settings becomes their author: automatic migrations are
+    authorized as if the author had requested them.
     """
     given = {name: getattr(request.rules, name) for name in request.update_mask}
     if LIMIT_FIELDS & given.keys():
@@ -40,6 +42,10 @@ async def set_placement_rules(
     def decide(state: ClusterState) -> Decision:
         ctx.check_level(c.PLACEMENT_LEVEL)
         rules = replace(state.placement_rules, **given)
+        if rules.balancing != state.placement_rules.balancing:
+            ctx.check_level(c.BALANCING_LEVEL)
+            author = ctx.call.principal.encode()
+            return Decision(body=c.SetPlacementRules(rules=rules, balancing_author=author))
         same = rules == state.placement_rules
         return Decision(body=None if same else c.SetPlacementRules(rules=rules))
 

@@ -32,6 +32,7 @@ from blixard.scheduler.placement import replica_warnings
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.migration.estimate import measure_for_batch
 from blixard.services.migration.operations import forbidden_targets
+from blixard.services.usage.recent import gather_cluster_load
 from blixard.services.views import records as views
 from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
@@ -122,12 +123,13 @@ async def return_vms(ctx: CallContext, request: r.ReturnVmsRequest) -> r.PlanRep
 
 async def balance_cluster(ctx: CallContext, request: r.BalanceClusterRequest) -> r.PlanReply:
     """Start rebalancing the cluster, or return the operation that is already doing so."""
+    load = await gather_cluster_load(ctx.node_ctx) if request.by_load else None
 
     def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.BALANCE_CLUSTER
 
     def plan(state: ClusterState, options: BatchOptions) -> BatchPlan:
-        return plan_rebalance(state, options, request.moves)
+        return plan_rebalance(state, options, request.moves, load)
 
     def select_vms(state: ClusterState, options: BatchOptions) -> Sequence[VmRecord]:
         body = plan(state, options).body
@@ -222,14 +224,7 @@ async def _batch_options(
         async with slots:
             measurement = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
         if measurement is not None:
-            measurements[vm.uuid] = VmMeasurement(
-                bytes=measurement.disk_bytes,
-                live_blocker=measurement.why_not_live,
-                changed_bytes={
-                    replica.node: measurement.bytes_to(replica.node)
-                    for replica in measurement.replicas
-                },
-            )
+            measurements[vm.uuid] = to_vm_measurement(measurement)
 
     for _ in range(ROUNDS_MAX):
         vms = [vm for vm in select_vms(node_ctx.state, options) if vm.uuid not in forbidden]
@@ -241,6 +236,15 @@ async def _batch_options(
             await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop
     is_small_enough = len(forbidden) * len(node_ctx.state.nodes) <= EXPLAINED_PAIRS_MAX
     return replace(options, explain=request.dry_run and is_small_enough)
+
+
+def to_vm_measurement(reply: r.MeasureVmReply) -> VmMeasurement:
+    """Convert a node's measurement of a VM to the planner's input."""
+    return VmMeasurement(
+        bytes=reply.disk_bytes,
+        live_blocker=reply.why_not_live,
+        changed_bytes={replica.node: reply.bytes_to(replica.node) for replica in reply.replicas},
+    )
 
 
 def _node_reply(

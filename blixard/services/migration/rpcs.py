@@ -10,7 +10,7 @@ from blixard.model.syntax.validate import VM_NAME, line
 from blixard.scheduler.drain.batch import CONCURRENCY_MAX
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
-from blixard.services.migration import drain, estimate, operations
+from blixard.services.migration import balancing, drain, estimate, operations
 from blixard.services.validation.fields import (
     NAME,
     NODE,
@@ -61,6 +61,7 @@ RPCS = (
         {**_BATCH_OPTIONS, "moves": SIZE},
         level=c.PLACEMENT_LEVEL,
     ),
+    Rpc(r.GetBalancingStatusRequest, balancing.get_balancing_status),
     Rpc(
         r.MigrateVmRequest,
         operations.migrate_vm,

@@ -71,6 +71,7 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (PlacementRules, "host_memory_mib"): ("host_memory", size),
     (PlacementRules, "free_disk_per_mille"): ("free_disk", lambda value: value / 10),
     (PlacementRules, "enforced"): ("enforce", _plain),
+    (PlacementRules, "balance_threshold_percent"): ("balance_threshold", _plain),
     (Placing, "pins"): ("pinned", _plain),
     (Placing, "prefetch"): ("prefetched", _lasting_selectors),
     (PoolSpec, "quotas_mib"): ("quotas", _sizes),

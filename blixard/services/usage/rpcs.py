@@ -7,7 +7,7 @@ from blixard.model.errors import invalid
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import VM_NAME
 from blixard.services.base.rpc import Rpc, bound
-from blixard.services.usage import local
+from blixard.services.usage import local, recent
 from blixard.services.usage.service import UsageService
 from blixard.services.validation.fields import NODE, OWNER
 
@@ -44,4 +44,5 @@ RPCS = (
     ),
     Rpc(r.GetLocalUsageRequest, local.get_local_usage),
     Rpc(r.ListLocalUsageRequest, local.list_local_usage),
+    Rpc(r.GetRecentUsageRequest, recent.get_recent_usage),
 )

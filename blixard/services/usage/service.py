@@ -27,7 +27,7 @@ class UsageService:
         """Return the usage history of a host, or of a VM across all nodes on which it has run."""
         state = ctx.node_ctx.state
         if request.node:
-            _check_may_read_hosts(ctx)
+            check_may_read_hosts(ctx, field="node")
             nodes, uuid = _select_nodes(state, request.node), ""
         elif (vm := state.vm(request.vm_name)) is None:
             raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm_name}", field="vm_name")
@@ -65,7 +65,7 @@ class UsageService:
         )
 
 
-def _check_may_read_hosts(ctx: CallContext) -> None:
+def check_may_read_hosts(ctx: CallContext, *, field: str) -> None:
     """Refuse a caller that is limited to certain tenants.
 
     A host's usage would reveal the load of other tenants.
@@ -75,7 +75,7 @@ def _check_may_read_hosts(ctx: CallContext) -> None:
             Code.PERMISSION_DENIED,
             f"{principal.describe()} is restricted to {', '.join(principal.tenants)}: the usage "
             "of a host requires a token without tenants",
-            field="node",
+            field=field,
         )
 
 

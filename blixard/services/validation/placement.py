@@ -1,4 +1,4 @@
-"""Validates the cluster's capacity and overcommit rules."""
+"""Validates the cluster's placement rules."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ LIMITS = {
     "host_memory_mib": count_rule(2**24),
     "free_disk_per_mille": count_rule(900),
 }
+_BALANCING_RANGES = {"balance_threshold_percent": (20, 100), "balance_moves_per_hour": (1, 60)}
 PLACEMENT_MASK = mask_rule(PlacementRules.__struct_fields__)
 PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field}."))
 
 
 def check_placement_rules(request: r.SetPlacementRulesRequest) -> None:
-    """Reject a limit of zero, because no VM could start with it.
+    """Check the ranges that apply only to the rules that the update mask names.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -28,3 +29,7 @@ def check_placement_rules(request: r.SetPlacementRulesRequest) -> None:
             raise invalid(
                 f"rules.{name}", "0 would prevent every VM from starting: the minimum is 1"
             )
+    for name, (minimum, maximum) in _BALANCING_RANGES.items():
+        value = getattr(request.rules, name)
+        if name in request.update_mask and not minimum <= value <= maximum:
+            raise invalid(f"rules.{name}", f"{value} is out of range: {minimum} to {maximum}")

@@ -15,6 +15,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
+from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.requests import CreateVmRequest
@@ -35,6 +36,7 @@ _FIELD_LEVELS = {
     "new_tenant": c.TEAMS_LEVEL,
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,
+    "by_load": c.BALANCING_LEVEL,
     "from_snapshot": c.CLONING_LEVEL,
     "backup_limits": c.INTEGRITY_LEVEL,
     "new_labels": c.INTEGRITY_LEVEL,
@@ -73,6 +75,10 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     rules = getattr(request, "rules", None)
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL
+    if isinstance(request, r.SetPlacementRulesRequest):
+        for name, default in PlacementRules().balancing.items():
+            if name in request.update_mask and getattr(request.rules, name) != default:
+                yield f"rules.{name}", c.BALANCING_LEVEL
     spec = getattr(request, "spec", None)
     if isinstance(spec, SecurityGroupSpec):
         yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))

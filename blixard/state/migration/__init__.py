@@ -1,1 +1,1 @@
-"""Rules for migrations (`operations`) and for operations with several steps (`drain`)."""
+"""Rules for migrations (`operations`), batch operations (`drain`) and load `balancing`."""

@@ -33,6 +33,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
+from blixard.state.migration import balancing
 from blixard.state.migration import drain as drain_rules
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, cordons
@@ -102,6 +103,8 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Ru
         tenant=vm.tenant,
         volumes=tuple(state.volumes[disk.volume].uuid for disk in vm.spec.disks) or UNSET,
     )
+    if body.balancing_reason is not UNSET:
+        state = balancing.record_migration(state, new, body.balancing_reason)
     if new.part_of is not UNSET:
         state = drain_rules.with_step_running(state, new)
     vm = replace(vm, moving=new.id, revision=vm.revision + 1)

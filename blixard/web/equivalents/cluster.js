@@ -46,10 +46,21 @@ export const CLUSTER_MAPPINGS = {
     };
   },
 
-  "ClusterService/BalanceCluster": ({ moves }) => ({
-    task: task("Rebalance", "the cluster", "cluster", { balance: true, ...nonEmpty({ moves }) }),
-    commands: [command("cluster balance", [], { apply: true, ...nonEmpty({ moves }) })],
+  "ClusterService/BalanceCluster": ({ moves, by_load }) => ({
+    task: task("Rebalance", "the cluster", "cluster", { balance: true, ...nonEmpty({ moves, by_load }) }),
+    commands: [command("cluster balance", [], { apply: true, ...nonEmpty({ moves, "by-load": by_load }) })],
   }),
+
+  // The UI changes only the load balancing settings among the placement rules.
+  "ClusterService/SetPlacementRules": ({ rules }) => {
+    const { balance_mode, balance_threshold_percent: balance_threshold, balance_moves_per_hour } = rules;
+    const placement = nonEmpty({ balance_mode, balance_threshold, balance_moves_per_hour });
+    const flags = Object.entries(placement).map(([name, value]) => [name.replaceAll("_", "-"), value]);
+    return {
+      task: task("Set the load balancing of", "the cluster", "cluster", { placement }),
+      commands: [command("cluster placement", [], Object.fromEntries(flags))],
+    };
+  },
 
   "ClusterService/SetHaArmed": ({ disarm }) => ({
     task: task(disarm ? "Disarm" : "Arm", "high availability", "ha", { state: disarm ? "disarmed" : "armed" }),

@@ -118,6 +118,9 @@ def tasks(root: Path) -> list[tuple[str, dict[str, Any]]]:
         "host_memory": "0",
         "free_disk": 0.7,
         "enforce": False,
+        "balance_mode": "recommend",
+        "balance_threshold": 70,
+        "balance_moves_per_hour": 9,
     }
     images = {"replicas": 2, "predict": False, "unused_days": 9, "versions": 3, "streaming": True}
     base = {"name": "base", "version": "1.10", "tenant": "shared", "metadata": {"note": TEXTS[0]}}

@@ -26,6 +26,21 @@ def test_only_the_given_rules_change(task: Task) -> None:
     assert task("cluster", placement=before)["changed"]
 
 
+def test_load_balancing_is_set_once_and_reported(task: Task) -> None:
+    before = task("cluster")["placement"]
+    placement = {"balance_mode": "recommend", "balance_threshold": 70}
+    results = [task("cluster", placement=placement, check=check) for check in (True, False, False)]
+    assert [result["changed"] for result in results] == [True, True, False]
+    assert results[0]["diff"] == results[1]["diff"]
+    info = task("cluster_info")
+    assert info["placement"] == before | placement
+    assert info["balancing"]["recommendations"] == []
+    assert not task("cluster", balance=True, by_load=True)["changed"]
+    refused = task("cluster", fails=True, check=True, placement={"balance_moves_per_hour": 0})
+    assert refused["msg"].startswith("placement.balance_moves_per_hour: must be from 1 to 60")
+    task("cluster", placement=before)
+
+
 def test_info_returns_the_problems(task: Task, tmp_path: Path) -> None:
     task("pool", name="broken", path=str(tmp_path / "missing"))
     result = task("cluster_info")

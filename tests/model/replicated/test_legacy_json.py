@@ -46,6 +46,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.ExportPlaybookRequest: set[str](),
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
+    r.BalanceClusterRequest: {"by_load"},
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
     | {"newest_first", "limit"},
 }

@@ -174,6 +174,15 @@ def maintenance(cluster: WebCluster, _directory: Path) -> Rounds:
     yield [Case("host.rebalance", "/hosts", ["Rebalance"], {"moves": "1"}, balanced)]
 
 
+@scenario("host.balancing")
+def load_balancing(_cluster: WebCluster, _directory: Path) -> Rounds:
+    settings = {"balance_threshold_percent": 70, "balance_moves_per_hour": 9}
+    inputs = {f"rules.{name}": str(value) for name, value in settings.items()}
+    inputs["rules.balance_mode"] = "recommend"
+    expected = {"placement_rules": {"balance_mode": "recommend", **settings}}
+    yield [Case("host.balancing", "/hosts", ["Configure"], inputs, expected)]
+
+
 @scenario("operation.cancel operation.resolve vm.failover host.failover old-disk.delete")
 def failures(cluster: WebCluster, _directory: Path) -> Rounds:
     client, lost = cluster.client, ("lost", "lost2", "lost3")

@@ -100,6 +100,7 @@ def read_state(client: Client, calls: Path) -> State:
     state["sessions"] = {"roles": sorted(session.role.value for session in client.sessions())}
     state |= {f"policy/{policy.name}": {"text": policy.text} for policy in client.policies()}
     state["image_rules"] = _plain(client.image_rules())
+    state["placement_rules"] = _plain(client.placement_rules().rules)
     state["retention"] = {"seconds": client.vm_retention().seconds}
     state |= {f"deleted/{vm.name}": {"state": vm.state.value} for vm in client.deleted_vms()}
     state["ha"] = {"armed": client.ha_status().armed}

@@ -107,10 +107,13 @@ export function ReturnDialog({ node, onClose }) {
 /** @param {{onClose: () => void}} props */
 export function RebalanceDialog({ onClose }) {
   const [moves, setMoves] = useState(0);
+  const [byLoad, setByLoad] = useState(false);
   return html`<${ChangeDialog} kind="host.rebalance" title="Rebalance the cluster" confirm="Rebalance" dryRun
-    method="ClusterService/BalanceCluster" request=${{ moves: moves || 0 }} success="Rebalancing the cluster"
-    onClose=${onClose}>
+    method="ClusterService/BalanceCluster" request=${{ moves: moves || 0, by_load: byLoad }}
+    success="Rebalancing the cluster" onClose=${onClose}>
     <p class="muted">Rebalancing live-migrates a few VMs to even out the hosts' allocated memory.</p>
+    <${Checkbox} label="Use the measured load instead" name="by_load" value=${byLoad} onChange=${setByLoad}
+      hint="Migrates VMs only away from hosts whose CPU or memory usage stays high." />
     <${NumberField} label="Maximum number of migrations" name="moves" min=${0} value=${moves} onChange=${setMoves}
       hint="0 allows as many as improve the balance." />
   <//>`;

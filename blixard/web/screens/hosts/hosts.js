@@ -17,6 +17,7 @@ import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
 import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
+import { LoadBalancing } from "./balancing.js";
 import { hostActions, RebalanceDialog } from "./dialogs.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, CpuMeter, HostState, hostState, MemoryMeter, StorageMeter, useMembers } from "./status.js";
@@ -129,6 +130,7 @@ export default function Hosts() {
         <${Table} label="Witnesses" columns=${WITNESS_COLUMNS} rows=${witnesses} />
       <//>`
     }
+    ${!isTenant && html`<${LoadBalancing} />`}
     <${OldDisks} />
   <//>`;
 }

@@ -35,6 +35,9 @@ RULES = {
             "host_memory": "host_memory_mib",
             "free_disk": "free_disk_per_mille",
             "enforce": "enforced",
+            "balance_mode": "balance_mode",
+            "balance_threshold": "balance_threshold_percent",
+            "balance_moves_per_hour": "balance_moves_per_hour",
         },
     ),
     "images": Rules(
@@ -52,6 +55,8 @@ _PER_MILLE_OPTIONS = {
 
 The range is checked here because the API would report it in per-mille.
 """
+_BALANCING_RANGES = {"balance_threshold": (20, 100), "balance_moves_per_hour": (1, 60)}
+"""Checked here too, because check mode does not send the rules to the API."""
 _PLATFORM = "ClusterService/GetPlatform"
 
 
@@ -83,6 +88,7 @@ def info(client: Client, params: dict) -> dict:
             versions=sorted({node["version"] for node in nodes}),
         ),
         **_problems(client),
+        "balancing": _balancing_status(client),
         **{group: _as_options(rules, client.call(rules.read, {})["rules"]) for group, rules in RULES.items()},
         "platform": {key: platform[key] for key in ("current", "newest")},
         "msg": f"{format_count(len(nodes), 'node')}, {format_count(status['vms'], 'VM')}, leader {status['leader']}",
@@ -102,6 +108,17 @@ def _problems(client: Client) -> dict:
         "omitted_problems": reply.get("omitted"),
         "fault_tolerance": reply.get("fault_tolerance"),
     }
+
+
+def _balancing_status(client: Client) -> dict | None:
+    """Return the status of load balancing; None if the daemon is too old or the caller may not read it."""
+    try:
+        reply = client.call("ClusterService/GetBalancingStatus", {})
+    except ApiError as error:
+        if error.code not in ("unsupported", "not_found", "permission_denied"):
+            raise
+        return None
+    return dict(reply["evaluation"], moves_last_hour=reply["moves_last_hour"], migrations=reply["migrations"])
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -146,7 +163,10 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
 
 
 def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
-    reply = client.call("ClusterService/BalanceCluster", {"moves": params["moves"], "dry_run": check_mode})
+    request = {"moves": params["moves"], "dry_run": check_mode}
+    if params["by_load"]:  # an older daemon rejects the field
+        request["by_load"] = True
+    reply = client.call("ClusterService/BalanceCluster", request)
     operation = reply["operation"]
     result["warnings"] += reply["warnings"]
     if reply["changed"]:
@@ -180,12 +200,18 @@ def _as_fields(group: str, options: dict) -> dict:
 def _field_value(group: str, name: str, value: Any) -> Any:
     if name == "host_memory":
         return mib(f"{group}.{name}", value)
+    if name in _BALANCING_RANGES:
+        _check_range(f"{group}.{name}", value, *_BALANCING_RANGES[name])
     if name not in _PER_MILLE_OPTIONS:
         return value
     factor, least, most = _PER_MILLE_OPTIONS[name]
-    if not least <= value <= most:
-        raise ApiError("invalid_argument", f"must be from {least} to {most}", field=f"{group}.{name}")
+    _check_range(f"{group}.{name}", value, least, most)
     return round(value * factor)
+
+
+def _check_range(option: str, value: float, least: float, most: float) -> None:
+    if not least <= value <= most:
+        raise ApiError("invalid_argument", f"must be from {least} to {most}", field=option)
 
 
 def _as_options(rules: Rules, values: dict) -> dict:

@@ -17,8 +17,8 @@ description:
 options:
   placement:
     description: >-
-      Capacity limits of nodes, and the strategy that selects a node for a new VM. Changing these
-      rules does not migrate any VM.
+      Capacity limits of nodes, the strategy that selects a node for a new VM, and load balancing.
+      Changing the limits or the strategy does not migrate any VM.
     type: dict
     suboptions:
       strategy:
@@ -40,6 +40,22 @@ options:
       enforce:
         description: Reject VMs that exceed the capacity limits. If V(false), such VMs only cause a warning.
         type: bool
+      balance_mode:
+        description: >-
+          Load balancing. V(recommend) reports the migrations that would relieve overloaded nodes in
+          RV(blixard.core.blixard_cluster_info#module:balancing). V(automatic) also starts them. A new
+          cluster has V(disabled).
+        type: str
+        choices: [disabled, recommend, automatic]
+        version_added: "0.16.0"
+      balance_threshold:
+        description: Sustained CPU or memory usage in percent from which a node is overloaded, from 20 to 100.
+        type: int
+        version_added: "0.16.0"
+      balance_moves_per_hour:
+        description: Maximum number of automatic migrations per hour in the cluster, from 1 to 60.
+        type: int
+        version_added: "0.16.0"
   images:
     description: Rules for image replicas.
     type: dict
@@ -70,10 +86,17 @@ options:
     default: false
   balance:
     description: >-
-      Migrate VMs until the load is even. If a rebalance is already in progress, the task waits for
-      it.
+      Migrate VMs until the allocated memory is even. If a rebalance is already in progress, the task
+      waits for it.
     type: bool
     default: false
+  by_load:
+    description: >-
+      Make O(balance) relieve the nodes with a sustained high CPU or memory usage, instead of evening
+      out the allocated memory.
+    type: bool
+    default: false
+    version_added: "0.16.0"
   moves:
     description: Maximum number of migrations of O(balance). V(0) allows all that improve the balance.
     type: int
@@ -116,6 +139,12 @@ EXAMPLES = r"""
     images:
       unused_days: 30
 
+- name: Recommend migrations away from overloaded nodes
+  blixard.core.blixard_cluster:
+    placement:
+      balance_mode: recommend
+      balance_threshold: 75
+
 - name: Rebalance the cluster
   blixard.core.blixard_cluster:
     balance: true
@@ -126,7 +155,8 @@ placement:
   description: The placement rules, with the keys of O(blixard.core.blixard_cluster#module:placement).
   type: dict
   returned: success
-  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true}
+  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true,
+    balance_mode: disabled, balance_threshold: 80, balance_moves_per_hour: 4}
 images:
   description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
   type: dict

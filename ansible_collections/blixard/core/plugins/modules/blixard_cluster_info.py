@@ -167,7 +167,19 @@ placement:
   description: The placement rules, with the keys of O(blixard.core.blixard_cluster#module:placement).
   type: dict
   returned: success
-  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true}
+  sample: {strategy: most_free, memory_overcommit: 1.0, cpu_overcommit: 16.0, host_memory: 512, free_disk: 5.0, enforce: true,
+    balance_mode: disabled, balance_threshold: 80, balance_moves_per_hour: 4}
+balancing:
+  description:
+    - The status of load balancing. Null if the cluster runs an older version, or the caller is
+      restricted to tenants.
+    - C(recommendations) and C(migrations), the latest automatic migrations, list each VM with its
+      C(name), C(source), C(target) and C(reason).
+  type: dict
+  returned: success
+  version_added: "0.16.0"
+  sample: {at_ms: 1798761600000, message: no node is overloaded, loads: [{node: node1, cpu_percent: 31.5, memory_percent: 48.0}],
+    unknown_nodes: [], overloaded_nodes: [], recommendations: [], moves_last_hour: 0, migrations: []}
 images:
   description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
   type: dict
