@@ -129,6 +129,9 @@ MODULES = {
                 'host_memory': {'type': 'str'},
                 'free_disk': {'type': 'float'},
                 'enforce': {'type': 'bool'},
+                'balance_mode': {'type': 'str', 'choices': ['disabled', 'recommend', 'automatic']},
+                'balance_threshold': {'type': 'int'},
+                'balance_moves_per_hour': {'type': 'int'},
             },
         },
         'images': {
@@ -143,6 +146,7 @@ MODULES = {
         },
         'raise_platform': {'type': 'bool', 'default': False},
         'balance': {'type': 'bool', 'default': False},
+        'by_load': {'type': 'bool', 'default': False},
         'moves': {'type': 'int', 'default': 0},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 3600.0},
