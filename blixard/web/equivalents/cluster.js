@@ -52,9 +52,9 @@ export const CLUSTER_MAPPINGS = {
   }),
 
   // The UI changes only the load balancing settings among the placement rules.
-  "ClusterService/SetPlacementRules": ({ rules }) => {
-    const { balance_mode, balance_threshold_percent: balance_threshold, balance_moves_per_hour } = rules;
-    const placement = nonEmpty({ balance_mode, balance_threshold, balance_moves_per_hour });
+  "ClusterService/SetPlacementRules": ({ rules, update_mask }) => {
+    const changed = update_mask.map((/** @type {string} */ name) => [name.replace(/_percent$/, ""), rules[name]]);
+    const placement = Object.fromEntries(changed);
     const flags = Object.entries(placement).map(([name, value]) => [name.replaceAll("_", "-"), value]);
     return {
       task: task("Set the load balancing of", "the cluster", "cluster", { placement }),
