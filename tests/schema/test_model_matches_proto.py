@@ -24,6 +24,7 @@ from blixard.model import (
     requests,
     vm,
 )
+from blixard.model.balancing import SustainedLoad
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolNode
@@ -50,7 +51,7 @@ VALUES = sorted(
         and not item.__name__.endswith("Record")
     }
     # These are from modules with records.
-    | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, Verification},
+    | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, SustainedLoad, Verification},
     key=lambda cls: cls.__name__,
 )
 

@@ -61,7 +61,7 @@ RPCS = (
         {**_BATCH_OPTIONS, "moves": SIZE},
         level=c.PLACEMENT_LEVEL,
     ),
-    Rpc(r.GetBalancingStatusRequest, balancing.get_balancing_status),
+    Rpc(r.GetBalancingStatusRequest, balancing.get_balancing_status, level=c.BALANCING_LEVEL),
     Rpc(
         r.MigrateVmRequest,
         operations.migrate_vm,

@@ -194,6 +194,8 @@ PROMISES = {
     "::test_plan_of_a_tenant_names_no_foreign_vm",
     "A drain is authorized as if": DRAINS,
     "is the node named in the request": DRAINS,
+    "The automatic migrations of": "services/migration/test_balancing.py"
+    "::test_migrations_are_authorized_as_the_author_of_the_settings",
     "A clone also requires access": "services/access/test_policies.py"
     "::test_cloning_is_authorized_against_the_source_vm",
     "that cannot see an image": "system/permissions/test_actions.py"

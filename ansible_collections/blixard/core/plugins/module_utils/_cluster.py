@@ -111,11 +111,11 @@ def _problems(client: Client) -> dict:
 
 
 def _balancing_status(client: Client) -> dict | None:
-    """Return the status of load balancing; None if the daemon is too old or the caller may not read it."""
+    """Return the status of load balancing; None if a node is too old or the caller may not read it."""
     try:
         reply = client.call("ClusterService/GetBalancingStatus", {})
     except ApiError as error:
-        if error.code not in ("unsupported", "not_found", "permission_denied"):
+        if error.code not in ("unsupported", "not_found", "failed_precondition", "permission_denied"):
             raise
         return None
     return dict(reply["evaluation"], moves_last_hour=reply["moves_last_hour"], migrations=reply["migrations"])
