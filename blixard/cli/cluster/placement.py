@@ -24,7 +24,12 @@ _STRATEGIES = {
 }
 
 
-@command("cluster placement")
+@command(
+    "cluster placement",
+    option_groups={
+        "Load balancing options": "--balance-mode --balance-threshold --balance-moves-per-hour"
+    },
+)
 async def placement(
     session: Session,
     memory_overcommit: Annotated[
