@@ -30,6 +30,7 @@ from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.notifications import NotificationLoops, update_notification_gauges
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
+    update_balancing_gauges,
     update_ha_gauges,
     update_health_gauges,
     update_host_gauges,
@@ -71,6 +72,7 @@ from blixard.services.base.ports import (
 )
 from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
+from blixard.services.migration.balancing import LoadEvaluator
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
 from blixard.usage.recorder import UsagePorts, UsageRecorder
@@ -267,6 +269,8 @@ class NodeRuntime:
             node.clocks,
             settings,
             bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
+            evaluate_load=LoadEvaluator(self.node_ctx, self.pipeline.authorizer).evaluate,
+            latest_load=self.node_ctx.latest_load,
             on_failure=on_failure,
         )
         self._notification_loops = NotificationLoops(
@@ -381,6 +385,7 @@ class NodeRuntime:
         update_notification_gauges(metrics.notifications, node.state.notifications)
         update_offsite_gauges(metrics, node.state, node_ctx.now_ms())
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
+        update_balancing_gauges(metrics, node.state, node.clocks, node_ctx.latest_load.evaluation)
         update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)
 

@@ -18,6 +18,7 @@ from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.drill import DrillHistory
+from blixard.model.balancing import BalancingRecord
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
@@ -145,6 +146,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     operations: HashTrieMap[str, OperationRecord] = HashTrieMap()
     platforms: HashTrieMap[int, Platform] = HashTrieMap()
     placement_rules: PlacementRules = PlacementRules()
+    balancing: BalancingRecord = BalancingRecord()
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
     wrong_clocks: HashTrieSet[str] = HashTrieSet()

@@ -156,7 +156,7 @@ WITHOUT_A_MODULE = {
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
         "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath "
-        "CheckCephPool"
+        "CheckCephPool GetRecentUsage"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
