@@ -29,8 +29,8 @@ from blixard.model.operation import (
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
-from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.balancing_metrics import BalancingMetrics
+from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics

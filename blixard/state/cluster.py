@@ -17,8 +17,8 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
-from blixard.model.drill import DrillHistory
 from blixard.model.balancing import BalancingRecord
+from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkRecord
