@@ -24,7 +24,7 @@ def split_command(text: str | None, option: str) -> tuple[str, ...]:
         raise typer.BadParameter(str(error).lower(), param_hint=option) from error
 
 
-@command("vm backup drill")
+@command("vm backup drill", option_groups={"Check options": "--console-text --command --timeout"})
 async def drill(
     session: Session,
     name: Name,

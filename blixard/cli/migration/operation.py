@@ -115,7 +115,7 @@ async def cancel(
     ] = True,
     wait_timeout: Timeout = None,
 ) -> None:
-    """Cancel a migration, drain, rebalance, backup, restore or restore drill.
+    """Cancel an operation, such as a migration or a backup.
 
     A cancelled migration leaves the VM on its source node. A migration cannot be cancelled after
     the switchover. A cancelled drain or rebalance starts no further migrations, and a node that was

@@ -84,7 +84,7 @@ def _merge_options(params: dict, item: dict, selector: dict) -> dict:
 def _purge_options(client: Client, params: dict, selector: dict) -> list[dict]:
     """Return the options that delete each selected VM which the task does not list."""
     request = {"labels": selector, "tenant": (params["defaults"] or {}).get("tenant") or ""}
-    names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"]}
+    names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"] if not vm.get("drill")}
     names -= {item["name"] for item in params["vms"]}
     return [_merge_options(params, {"name": name, "state": "absent"}, {}) for name in sorted(names)]
 
