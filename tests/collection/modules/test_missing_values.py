@@ -20,8 +20,10 @@ from tests.support.programs.daemon import DaemonProcess
 
 HARMLESS = {
     "BACKUP": "max_age from_node pool new_volume dest disk partition path labels all store node",
+    "BACKUP_DRILL": "backup console_text command boot_timeout pool store node",
     "BACKUP_INFO": "backup disk partition path store node",
-    "BACKUP_SCHEDULE": "vms every at weekdays time_zone paused labels all store node",
+    "BACKUP_SCHEDULE": "vms every at weekdays time_zone paused labels all store node "
+    "drill drill.every drill.console_text drill.command drill.boot_timeout",
     "BMC": "address username password system_uri",
     "CLUSTER": "placement placement.strategy placement.memory_overcommit "
     "placement.cpu_overcommit placement.host_memory placement.free_disk "

@@ -75,7 +75,7 @@ EXAMPLES = r"""
   blixard.core.blixard_backup_drill:
     name: web1
 
-- name: Check that the restored guest has its data
+- name: Drill the backup again, and run a command in the guest
   blixard.core.blixard_backup_drill:
     name: web1
     command: [sh, -c, "echo checked"]
