@@ -69,16 +69,6 @@ def without_temporary_vm(state: ClusterState, operation: BackupOperationRecord) 
     )
 
 
-def without_temporary_volumes(state: ClusterState, vm: VmRecord) -> ClusterState:
-    """Return the state in which the volumes of a drill's temporary VM are marked for deletion."""
-    if vm.drill is UNSET:
-        return state
-    volumes = state.volumes
-    for old in filter(None, map(volumes.get, vm.drill.volumes)):
-        volumes = volumes.insert(old.name, replace(old, deleting=True, revision=old.revision + 1))
-    return replace(state, volumes=volumes)
-
-
 def check(state: ClusterState, body: c.Body) -> None:
     """Check a command that creates a drill's temporary VM, or that acts on such a VM.
 

@@ -20,7 +20,6 @@ from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
-from blixard.state.backup.drills import without_temporary_volumes
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
@@ -292,8 +291,18 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    state = without_temporary_volumes(state, vm)
+    state = _without_temporary_volumes(state, vm)
     return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
+
+
+def _without_temporary_volumes(state: ClusterState, vm: VmRecord) -> ClusterState:
+    """Return the state in which the volumes of a drill's temporary VM are marked for deletion."""
+    if vm.drill is UNSET:
+        return state
+    volumes = state.volumes
+    for old in filter(None, map(volumes.get, vm.drill.volumes)):
+        volumes = volumes.insert(old.name, replace(old, deleting=True, revision=old.revision + 1))
+    return replace(state, volumes=volumes)
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleResult:

@@ -71,6 +71,10 @@ seealso:
 """
 
 EXAMPLES = r"""
+- name: Back up a VM
+  blixard.core.blixard_backup:
+    name: web1
+
 - name: Check that the newest backup boots
   blixard.core.blixard_backup_drill:
     name: web1
