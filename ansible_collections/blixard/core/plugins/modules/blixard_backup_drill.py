@@ -71,11 +71,15 @@ seealso:
 """
 
 EXAMPLES = r"""
+- name: Back up a VM
+  blixard.core.blixard_backup:
+    name: web1
+
 - name: Check that the newest backup boots
   blixard.core.blixard_backup_drill:
     name: web1
 
-- name: Check that the restored guest has its data
+- name: Drill the backup again, and run a command in the guest
   blixard.core.blixard_backup_drill:
     name: web1
     command: [sh, -c, "echo checked"]
