@@ -27,6 +27,7 @@ from blixard.model import (
 from blixard.model.balancing import SustainedLoad
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.offsite import OffsiteResult, OffsiteRun
 from blixard.model.pool import PoolNode
 from blixard.model.schedule import Retention, ScheduledVm
 from blixard.model.security_group import SecurityRule
@@ -51,6 +52,7 @@ VALUES = sorted(
         and not item.__name__.endswith("Record")
     }
     # These are from modules with records.
+    | {OffsiteResult, OffsiteRun}
     | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, SustainedLoad, Verification},
     key=lambda cls: cls.__name__,
 )

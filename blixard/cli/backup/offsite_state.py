@@ -39,9 +39,10 @@ async def fetch_state(
         ),
     ] = None,
 ) -> None:
-    """Download a backup of the cluster state, without a cluster.
+    """Read a backup of the cluster state from a bucket.
 
-    The file is the same as that of 'blixard cluster backup', and 'blixardd --restore' reads it.
+    This command needs no cluster. The file is the same as that of 'blixard cluster backup', and
+    'blixardd --restore' reads it.
 
     Examples:
         blixard vm backup offsite fetch-state offsite.toml --key nas.key

@@ -39,7 +39,8 @@ def start_ms_on(state: ClusterState, record: OffsiteCopyRecord, node: str) -> in
         return None
     if run.is_running:
         is_abandoned = run.node not in state.nodes or unreachable_reason(state, run.node)
-        return run.began_ms if is_abandoned and run.node != node and not spec.paused else None
+        is_wanted = not spec.paused or record.requested_ms
+        return run.began_ms if is_abandoned and is_wanted and run.node != node else None
     if (due_ms := next_run_ms(record)) is None:
         return None
     # The node of a successful run has the bucket's index. After a failure, another node may work.

@@ -158,9 +158,9 @@ def test_another_node_takes_over_from_a_frozen_node(endpoint: str, tmp_path: Pat
         async with cluster, AsyncClient(cluster.endpoint("n1")) as client:
             await client.upload_image(tmp_path / "image", "tiny", "1")
             spec = VmSpec(name="web1", image="tiny", disk_mib=32)
-            vm = await client.create_vm(spec, power=Power.STOPPED, node="n1")
+            vm = await client.create_vm(spec, power=Power.STOPPED)
             await client.wait_vm("web1", [WaitCondition.DEFINED])
-            disk = Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk
+            disk = Layout(cluster.daemons[vm.node].data_dir).vm(vm.uuid).disk
             content.write(disk, 0, seeded_bytes("root", 160 * BLOCK))
             for store in ("nas", "offsite"):
                 await client.init_vm_backup_store(store)

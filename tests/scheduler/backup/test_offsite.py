@@ -33,7 +33,10 @@ def test_the_node_of_a_successful_run_goes_first_and_that_of_a_failed_run_last()
 def test_a_run_is_taken_over_only_from_a_node_that_is_gone() -> None:
     running = replace(SUCCESS, ended_ms=0)
     assert starts(replace(RECORD, run=running)) == [None, None]
-    assert starts(replace(RECORD, run=replace(running, node="removed"))) == [NOW_MS, NOW_MS]
+    abandoned = replace(RECORD, run=replace(running, node="removed"))
+    assert starts(abandoned) == [NOW_MS, NOW_MS]
+    paused = replace(abandoned, spec=replace(SPEC, paused=True))
+    assert (starts(paused)[0], starts(replace(paused, requested_ms=1))[0]) == (None, NOW_MS)
 
 
 def test_a_paused_copy_runs_only_on_request_and_is_never_overdue() -> None:

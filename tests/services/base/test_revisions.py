@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
+from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.pool import PoolSpec
 from blixard.model.requests import policies as p
 from blixard.model.schedule import BackupScheduleSpec
@@ -28,6 +29,7 @@ CASES: dict[str, tuple[Any, str, str, tuple[object, object]]] = {
     "ApplyVm": VM,
     "UpdateVm": VM,
     "SetBackupSchedule": (SCHEDULE, "schedule", "every_seconds", (1200, 1800)),
+    "SetOffsiteCopy": (OffsiteCopySpec(name="far", paused=True), "copy", "rate_mib", (1, 2)),
     "SetNetwork": (NetworkSpec(name="a"), "network", "mtu", (1300, 1400)),
     "SetPool": (PoolSpec(name="a", path="/mnt/no-such-pool"), "pool", "tenant", ("b", "c")),
     "SetSecurityGroup": (SecurityGroupSpec(name="a"), "group", "description", ("b", "c")),
@@ -52,6 +54,12 @@ async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: M
         assert (caught.value.code, caught.value.field) == (Code.CONFLICT, "expect_revision")
 
     await assert_conflict(build(spec=spec, expect_revision=1))
+    if kind == "copy":
+        # The copy is paused, so the bucket file need not exist.
+        backup = replace(node.settings.backup, buckets={"far": str(node.root / "far.toml")})
+        await node.stop()
+        node.settings = replace(node.settings, backup=backup)
+        await node.start()
     if kind == "vm":
         await node.apply("a", image="tiny:1")
         await node.wait("a", WaitCondition.STOPPED)

@@ -36,6 +36,7 @@ from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
+from blixard.scheduler.backup.offsite import OVERDUE_MS
 from blixard.services.problems.certificates import DAY_MS
 from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.services.problems.rules import RESTORE_QUORUM, truncate
@@ -138,6 +139,7 @@ FAILED = report(state=VmState.FAILED)
 DAMAGED = vm(disk_damage=DAMAGE)
 NO_REPLICA = vm(standbys=())
 DISK_ERROR = put("health", "n1", NodeHealth(disk_errors=("web",)))
+LONG_AGO = OffsiteRun(succeeded_ms=-2 * OVERDUE_MS)
 FAR = OffsiteCopySpec(name="far", store="nas", every_seconds=60)
 SCHEDULE = ScheduleRecord(
     spec=BackupScheduleSpec(name="often", vms=("web",), every_seconds=60),
@@ -221,7 +223,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
      [put("offsite_copies", "far", OffsiteCopyRecord(FAR, run=OffsiteRun(failures=1)))]),
     ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
-     [put("offsite_copies", "far", OffsiteCopyRecord(FAR))]),
+     [put("offsite_copies", "far", OffsiteCopyRecord(FAR, since_ms=-OVERDUE_MS, run=LONG_AGO))]),
 ]  # fmt: skip
 
 
