@@ -39,6 +39,7 @@ HARMLESS = {
     "NODE": "reason",
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
+    "OFFSITE_COPY": "store every cluster_state paused",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key",
     "SECURITY_GROUP": "description ingress.description egress.description",
@@ -76,6 +77,7 @@ SAFE_DEFAULTS = (
 REFUSED = {
     "DELETED_VM": "uuid",
     "NETWORK": "tenant vlan",
+    "OFFSITE_COPY": "lock_days",
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "
     "ingress.group egress.group "
