@@ -89,7 +89,7 @@ async def set_(
     run deletes the backups in the bucket that no --keep option retains, once their lock has ended.
 
     Examples:
-        blixard vm backup offsite set offsite --keep-daily 30 --lock-days 14 --cluster-state
+        blixard vm backup offsite set offsite --keep-daily 30 --lock-days 14
         blixard vm backup offsite set offsite --pause
     """
     options: dict[str, Any] = {

@@ -24,8 +24,6 @@ async def fetch_state(
             metavar="BUCKET_FILE",
             help="File with the bucket's endpoint and credentials.",
             resolve_path=True,
-            exists=True,
-            dir_okay=False,
         ),
     ],
     key: Annotated[Path, typer.Option("--key", metavar="FILE", help="Key file of the store.")],
@@ -45,8 +43,8 @@ async def fetch_state(
     'blixardd --restore' reads it.
 
     Examples:
-        blixard vm backup offsite fetch-state offsite.toml --key nas.key
-        blixard vm backup offsite fetch-state offsite.toml --key nas.key --to cluster.state
+        blixard vm backup offsite fetch-state s3.toml --key nas.key
+        blixard vm backup offsite fetch-state s3.toml --key nas.key --to state
     """
     # Import these slow modules here, because help and shell completion import every command's
     # module.
@@ -55,6 +53,8 @@ async def fetch_state(
     from blixard.backups.stores import open_directory  # noqa: PLC0415
     from blixard.security import keyfiles  # noqa: PLC0415
 
+    if not await in_thread(bucket_file.is_file):
+        raise invalid("bucket_file", f"{bucket_file} is not a file: give the path of a bucket file")
     async with open_directory(bucket_file, key) as stores, stores.open_store("") as bucket:
         labels = await bucket.run(lambda store: cluster_state.list_state_backups(store.directory))
         labels = [label for label in labels if backup in {"", label.id}]
