@@ -12,7 +12,9 @@ from blixard.model.errors import BlixardError
 from blixard.model.offsite import OffsiteCopySpec, OffsiteState
 from blixard.model.schedule import Retention
 from tests.backups.offsite.conftest import PRUNE_IN_EACH_RUN, Sites
+from tests.support.network.faulty_http_proxy import faulty_proxy
 from tests.support.programs.command import run_command
+from tests.support.security.certificates import certificates
 from tests.support.storage.s3 import SECRET_KEY, Bucket
 from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
 from tests.support.waiting import wait_until
@@ -145,3 +147,21 @@ def test_nothing_leaves_an_encrypted_store_or_the_cluster_state_unencrypted(
     assert plain.verify() == {backup.id: ""}
     with pytest.raises(BlixardError, match="only to an encrypted bucket"):
         plain.client.set_offsite_copy(OffsiteCopySpec("offsite", cluster_state=True))
+
+
+def test_an_https_endpoint_must_have_a_trusted_certificate(
+    endpoint: str, sites: Sites, tmp_path: Path
+) -> None:
+    bucket = Bucket(endpoint)
+    site = sites(bucket)
+    (tmp_path / "ca.pem").write_bytes(certificates().ca)
+    with faulty_proxy(bucket.port, certificates().server_context()) as proxy:
+        file = tmp_path / "offsite.toml"
+        bucket.write_file(file, endpoint=proxy.endpoint)
+        with pytest.raises(BlixardError, match="certificate verify failed"):
+            site.client.init_vm_backup_store("offsite")
+        bucket.write_file(file, endpoint=proxy.endpoint, ca_file=str(tmp_path / "ca.pem"))
+        site.set_up()
+        backup = site.back_up(1)
+        site.copy()
+        assert site.verify() == {backup.id: ""}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import select
 import socket
 import socketserver
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -59,9 +60,12 @@ class _Connection(socketserver.BaseRequestHandler):
 
 
 @contextmanager
-def faulty_proxy(server_port: int) -> Iterator[FaultyProxy]:
-    """Run a proxy for a server on 127.0.0.1."""
+def faulty_proxy(server_port: int, tls: ssl.SSLContext | None = None) -> Iterator[FaultyProxy]:
+    """Run a proxy for a server on 127.0.0.1. With `tls`, clients connect with HTTPS."""
     with FaultyProxy(server_port) as proxy:
+        if tls is not None:
+            proxy.socket = tls.wrap_socket(proxy.socket, server_side=True)
+            proxy.endpoint = f"https://localhost:{proxy.server_address[1]}"
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         try:
             yield proxy
