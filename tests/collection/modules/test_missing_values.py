@@ -39,7 +39,7 @@ HARMLESS = {
     "NODE": "reason",
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
-    "OFFSITE_COPY": "store every cluster_state paused",
+    "OFFSITE_COPY": "store node every cluster_state paused",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key",
     "SECURITY_GROUP": "description ingress.description egress.description",

@@ -99,7 +99,6 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "NODE_INFO": _filters("name"),
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OFFSITE_COPY": {
-        **_ANY_NODE,
         **_warn("a new copy keeps all backups", "keep"),
         **_warn("a new copy has no rate limit", "rate_mib"),
         **_refuse("a new copy locks no backups", "lock_days"),
