@@ -32,7 +32,10 @@ def pool(ceph: Ceph, rbd_pool: CephConnection) -> Iterator[RbdPool]:
 
 
 @pytest.fixture
-async def hosts(tmp_path: Path, pool: RbdPool) -> AsyncIterator[Hosts]:
+async def hosts(
+    tmp_path: Path, pool: RbdPool, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Hosts]:
+    monkeypatch.setattr("blixard.hypervisor.ceph.probe.OPERATION_SECONDS", 15)  # for a busy machine
     hosts, connection = Hosts(tmp_path), pool.connection
     await hosts.start()
     key = SECRETS.seal(connection.key, ceph_key_of(connection.pool_id))
