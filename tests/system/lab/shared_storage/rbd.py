@@ -19,7 +19,10 @@ from tests.system.lab.moves.host import Host
 POOL, CEPH_POOL = "ceph", "vms"
 _CUT = """
 table inet ceph_cut {
-    chain output { type filter hook output priority 0; tcp dport { 3300, 6800-7568 } drop; }
+    chain output {
+        type filter hook output priority 0
+        ip daddr $ceph tcp dport { 3300, 6800-7568 } drop
+    }
 }
 """
 
@@ -78,7 +81,9 @@ def blocklist(ceph: Ceph) -> dict[str, str]:
 @contextmanager
 def cut_from_ceph(host: Host) -> Iterator[None]:
     """Drop a host's packets to the lab's Ceph."""
-    host.path("/run/ceph-cut.nft").write_text(_CUT)
+    host.path("/run/ceph-cut.nft").write_text(
+        f"define ceph = {host.address.rpartition('.')[0]}.1{_CUT}"
+    )
     host.run("nft", "--file", "/run/ceph-cut.nft")
     try:
         yield
