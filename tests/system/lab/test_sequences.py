@@ -71,11 +71,13 @@ def test_long_sequence_keeps_all_data(cluster: Cluster, pytestconfig: pytest.Con
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3 * 3600)
-def test_long_sequence_with_an_rbd_pool_keeps_all_data(pytestconfig: pytest.Config) -> None:
+def test_sequences_with_an_rbd_pool_keep_all_data(pytestconfig: pytest.Config) -> None:
     given = pytestconfig.getoption("--seed")
     seed = random.SystemRandom().randrange(1 << 32) if given is None else given
     print(f"# seed {seed}")
     with sequence_cluster("pytest-sequences-rbd", with_rbd=True) as cluster:
+        steps = parse((Path(__file__).parent / "sequences/rbd-disks.txt").read_text())
+        assert run(cluster, steps).total() >= len(steps)
         assert run(cluster, generate(seed, 300, with_rbd=True)).total() >= 300
 
 
