@@ -112,7 +112,7 @@ def test_examples_parse(path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh" / "id_ed25519.pub").write_text(PUBLIC_KEY)
-    for name in ("token", "password", "url", "night.cedar"):
+    for name in ("token", "password", "url", "night.cedar", "ceph.key", "new.key"):
         (tmp_path / name).write_text("text")
     examples = help_page(path).examples
     assert examples

@@ -161,7 +161,7 @@ WITHOUT_A_MODULE = {
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData "
-        "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook"
+        "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook SendTestNotification"
     ),
 }
 

@@ -667,7 +667,9 @@ async def load_balancing(node: InProcessNode) -> None:
         vm = node.vm("busy")
         migration = migration_record(f"000000b{number}", vm.uuid, source="n1", target="n12")
         body = c.BeginMigration(
-            operation=migration, expect_revision=vm.revision, balancing_reason="n1 is overloaded"
+            operation=replace(migration, name=vm.name),
+            expect_revision=vm.revision,
+            balancing_reason="n1 is overloaded",
         )
         if (await node.propose(body)).code is None:
             await advance_migration(

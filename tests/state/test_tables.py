@@ -75,6 +75,8 @@ TABLES = {
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
     **dict.fromkeys(("launches", "boot_traces", "wrong_clocks", "removed_members"), Table("")),
+    # GetBalancingStatus combines this record with usage, which is not in the state, so clients poll.
+    "balancing": Table(""),
 }
 INTERNAL = {
     "indexes of the VMs": "vm_writes vm_names vms_by_node vms_by_volume armed_by_node "

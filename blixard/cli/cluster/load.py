@@ -9,7 +9,7 @@ from blixard.cli.views.balancing import describe_status
 
 @command("cluster load")
 async def load(session: Session) -> None:
-    """Show the load of the nodes and the recommended migrations.
+    """Show node load and the recommended migrations.
 
     The leader evaluates the load once a minute, if load balancing is enabled with
     'blixard cluster placement --balance-mode'. The output also lists the latest automatic

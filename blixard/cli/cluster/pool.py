@@ -73,7 +73,13 @@ CephKey = Annotated[
 ]
 
 
-@command("pool create")
+@command(
+    "pool create",
+    option_groups={
+        "Directory options": "--path --shared --plain-directory",
+        "RBD options": "--ceph-monitor --ceph-pool --ceph-user --ceph-key-file",
+    },
+)
 async def create(
     session: Session,
     name: NewName,
@@ -102,7 +108,7 @@ async def create(
     ceph_user: CephUser = None,
     ceph_key: CephKey = None,
 ) -> None:
-    """Create a storage pool on a mounted file system, or on an existing Ceph cluster.
+    """Create a storage pool on a mounted file system or on Ceph.
 
     Examples:
         blixard pool create fast --path /mnt/nvme --node node1 --node node2
@@ -134,7 +140,7 @@ async def update(
     ceph_user: CephUser = None,
     ceph_key: CephKey = None,
 ) -> None:
-    """Change the nodes, the tenant, the quotas or the Ceph connection of a pool.
+    """Change a pool's nodes, tenant, quotas or Ceph connection.
 
     Examples:
         blixard pool update nas --quota acme=1TiB --quota '*=100GiB'

@@ -28,7 +28,8 @@ HARMLESS = {
     "CLUSTER": "placement placement.strategy placement.memory_overcommit "
     "placement.cpu_overcommit placement.host_memory placement.free_disk "
     "placement.enforce images images.replicas images.predict images.unused_days "
-    "images.versions images.streaming",
+    "images.versions images.streaming placement.balance_mode placement.balance_threshold "
+    "placement.balance_moves_per_hour",
     "DELETED_VM": "new_name",
     "HA_INFO": "without",
     "IMAGE": "path controller_path node_path url url_username url_password url_headers "
@@ -70,7 +71,8 @@ SAFE_DEFAULTS = (
     "include_inactive include_witness insecure keep_identity leader limit live moves network "
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
-    "wait wait_for_move wait_timeout"
+    "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
+    "with_backups"
 )
 """The names of the options whose default neither grants access nor destroys data."""
 

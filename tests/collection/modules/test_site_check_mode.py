@@ -39,7 +39,8 @@ NOT_IN_A_SITE = {
     "act on hosts": "bmc cluster cluster_backup ha image_replica member node vm_migrate",
     "act on an incident": "deleted_vm old_disk operation operation_wait support vm_recover",
     "would keep the images and the pool from being deleted": "vm_retention",
-    "need a server outside the cluster": "notification_target",
+    "need a server outside the cluster": "notification_target offsite_copy",
+    "need a guest that boots": "backup_drill",
     "need a source outside the cluster": "vm_adopt vm_import",
 }
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model import standby
 from blixard.model.cluster import MemberClock
+from blixard.model.drill import DrillHistory, DrillResult
 from blixard.model.ha import HaMode
 from blixard.model.network import NetworkSpec
 from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun
@@ -69,6 +70,12 @@ def fail_notifications(world: World) -> None:
     world.commit(put_target("ops"))
     for _ in range(3):
         world.commit(ReportDelivery("ops", "r", error="refused"))
+
+
+def fail_drill(world: World) -> None:
+    uuid = world.vm().uuid
+    result = DrillResult(backup="20270131-020000-5f3a9c01", store="nas", message="no boot")
+    world.put("drills", uuid, DrillHistory(vm=uuid, results=(result,)))
 
 
 def lose_quorum(world: World) -> None:
@@ -220,6 +227,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
     ("backup_failing", "schedule/often", "show often",
      [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
+    ("drill_failed", "vm/web", "backup restore web", [fail_drill]),
     ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
      [put("offsite_copies", "far", OffsiteCopyRecord(FAR, run=OffsiteRun(failures=1)))]),
     ("offsite_copy_failing", "offsite-copy/far", "offsite run far",

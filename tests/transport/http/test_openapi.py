@@ -118,7 +118,9 @@ def test_enums_and_fields_are_described() -> None:
 
 def test_docstring_parameters_describe_their_fields() -> None:
     shared = SCHEMAS["PoolSpec"]["properties"]["shared"]
-    assert shared["description"] == "Whether all nodes see the same files there."
+    assert shared["description"] == (
+        "Whether all nodes see the same disks. An RBD pool is always shared."
+    )
     assert ":param" not in str(SCHEMAS)
 
 

@@ -48,6 +48,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
         "tenant": request.get("tenant", ""),
         "platform": 0,
         "home": home,
+        "drill": "",
     }
 
 

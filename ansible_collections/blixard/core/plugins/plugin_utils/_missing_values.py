@@ -100,6 +100,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OFFSITE_COPY": {
         **_warn("a new copy keeps all backups", "keep"),
+        **_below("keep", _warn("only the other rules apply", "last", "daily", "weekly", "monthly")),
         **_warn("a new copy has no rate limit", "rate_mib"),
         **_refuse("a new copy locks no backups", "lock_days"),
     },
