@@ -26,6 +26,7 @@ from blixard.model import (
 )
 from blixard.model.balancing import SustainedLoad
 from blixard.model.base import Value
+from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError, Code
 from blixard.model.offsite import OffsiteResult, OffsiteRun
 from blixard.model.pool import PoolNode
@@ -52,7 +53,7 @@ VALUES = sorted(
         and not item.__name__.endswith("Record")
     }
     # These are from modules with records.
-    | {OffsiteResult, OffsiteRun}
+    | {DrillSchedule, OffsiteResult, OffsiteRun}
     | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, SustainedLoad, Verification},
     key=lambda cls: cls.__name__,
 )

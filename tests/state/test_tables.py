@@ -75,7 +75,7 @@ TABLES = {
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
     **dict.fromkeys(("launches", "boot_traces", "wrong_clocks", "removed_members"), Table("")),
-    # GetBalancingStatus combines this record with usage, which is not in the state, so clients poll.
+    # Clients poll GetBalancingStatus, because its usage figures are not in the state.
     "balancing": Table(""),
 }
 INTERNAL = {

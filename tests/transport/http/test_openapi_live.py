@@ -44,6 +44,7 @@ OUTBOUND_METHODS = (
     "ClusterService/JoinCluster",
     "MemberService/LocateMember",
     "NotificationService/SetNotificationTarget",
+    "PoolService/CheckCephPool",
 )
 """Methods that connect to an address in the request, which could be a real host if generated."""
 
@@ -171,6 +172,8 @@ def no_internal_error(ctx, response, case) -> None:
     suppress_health_check=list(HealthCheck),
 )
 def test_daemon_conforms_to_the_document(case, live: Live) -> None:
+    if case.path.endswith("/SetPool") and "rbd" in str(case.body).lower():
+        return  # the daemon would connect to the generated Ceph monitors
     case.call_and_validate(
         base_url=f"https://localhost:{live.daemon.https_endpoint.rpartition(':')[2]}",
         session=live.session,

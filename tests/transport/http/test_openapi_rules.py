@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
+from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts
@@ -222,6 +223,7 @@ def string_fields() -> list[tuple[str, str, bool]]:
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, PoolSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
+        DrillSchedule,
         OffsiteCopySpec,
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUEST_RULES, *values)}
