@@ -16,7 +16,7 @@ from blixard.model.vm import Firmware, VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.model.volume import MIB
 from tests.hypervisor.rbd_disks import RbdPool, own_rbd_pool
-from tests.support.clusters.in_process_hosts import SECRETS, SHA, Hosts
+from tests.support.clusters.in_process_hosts import SECRETS, Hosts
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
 from tests.support.waiting import until
 
@@ -37,6 +37,7 @@ async def hosts(
 ) -> AsyncIterator[Hosts]:
     monkeypatch.setattr("blixard.hypervisor.ceph.probe.OPERATION_SECONDS", 15)  # for a busy machine
     hosts, connection = Hosts(tmp_path), pool.connection
+    (hosts["n1"].root.parent / "tiny").write_bytes(b"\1" * 512)
     await hosts.start()
     key = SECRETS.seal(connection.key, ceph_key_of(connection.pool_id))
     hosts.commit(PutPool(spec=rbd_pool_spec(connection), id=connection.pool_id, ceph_key=key))
@@ -50,7 +51,7 @@ async def test_vm_migrates_fails_over_with_its_boot_state_and_leaves_nothing(
 ) -> None:
     uuid = (await hosts.vm(pool="ceph", disk_mib=2, firmware=Firmware.UEFI, tpm=True)).uuid
     disk = str(pool.layout.root_disk(uuid))
-    assert pool.images() == [f"base-{SHA}", f"vm-{uuid}"]
+    assert pool.images() == ["base-tiny", f"vm-{uuid}"]
     operation = await hosts.wait_finished(hosts.migrate("web1", "n2"))
     assert operation.state is OperationState.COMPLETED, operation.message
 
