@@ -108,7 +108,10 @@ class PoolLoop:
     def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
-        jobs = [self._run_rbd(name)] if pool.spec.is_rbd else [self._run(name, wakeup, tester)]
+        if pool.spec.is_rbd:
+            jobs = [self._run_rbd(name), self._save_failover_files(name)]
+        else:
+            jobs = [self._run(name, wakeup, tester)]
         if pool.spec.capabilities.blocklist:
             jobs += [CephClientLoop(ports, name).run(), LostLockRecovery(ports, name).run()]
         elif pool.spec.shared:
@@ -130,6 +133,15 @@ class PoolLoop:
                 await wait_for_event(wakeup, INTERVAL_SECONDS)
         finally:
             self._metrics.forget(name)
+
+    async def _save_failover_files(self, name: str) -> None:
+        """Keep the boot state of an RBD pool's VMs in Ceph, without delaying the pool's probe."""
+        failover_files = FailoverFiles(self._ports)
+        while name in self._ports.state().pools:
+            if not await self._ports.pools.blocker([name]):
+                for error in await failover_files.save_all(name):
+                    _log.warning("failed to save a VM's files in its pool", error=error)
+            await asyncio.sleep(INTERVAL_SECONDS)
 
     async def _run_rbd(self, name: str) -> None:
         try:
