@@ -67,17 +67,8 @@ def audit_only(state: ClusterState, command: c.Command, body: n.NoteNotification
 
 
 def report_event(state: ClusterState, command: c.Command, body: n.ReportEvent) -> RuleResult:
-    """Queue an event, unless an equal event still waits for all of its targets.
-
-    A request that a client retries fails several times, and is one event.
-    """
-    event = _truncated(body.event)
-    targets = _interested_targets(state, event)
-    is_repeated = any(
-        queued.targets == targets and replace(queued.event, id="", at_ms=0) == event
-        for queued in state.notifications.queue
-    )
-    return state if is_repeated else raise_event(state, event), ""
+    """Queue an event that no rule raises."""
+    return raise_event(state, body.event, unless_queued=True), ""
 
 
 def report_problems(state: ClusterState, command: c.Command, body: n.ReportProblems) -> RuleResult:
@@ -117,12 +108,18 @@ def report_delivery(state: ClusterState, command: c.Command, body: n.ReportDeliv
 
 
 def raise_event(
-    state: ClusterState, event: Event, covers: Iterable[n.ProblemKey] = ()
+    state: ClusterState,
+    event: Event,
+    covers: Iterable[n.ProblemKey] = (),
+    *,
+    unless_queued: bool = False,
 ) -> ClusterState:
     """Return the state in which the event waits for delivery. The event gets its ID and time.
 
     :param covers: the problems that have the same cause as the event. Such a problem gets no event
         of its own when it appears, unless the problem is more severe than the event.
+    :param unless_queued: drop the event if an equal event still waits for all of its targets. A
+        request that a client retries fails several times, and is one event.
     """
     if not state.notifications.targets:
         return state
@@ -137,7 +134,13 @@ def raise_event(
     if not (targets := _interested_targets(state, event)):
         return state
     old, number = state.notifications, state.notifications.last_number + 1
-    event = replace(_truncated(event), id=str(number), at_ms=state.clock_ms)
+    event = _truncated(event)
+    if unless_queued and any(
+        queued.targets == targets and replace(queued.event, id="", at_ms=0) == event
+        for queued in old.queue
+    ):
+        return state
+    event = replace(event, id=str(number), at_ms=state.clock_ms)
     queue = (*old.queue, n.QueuedEvent(number, event, targets))
     state = replace(
         state, notifications=replace(old, queue=queue[-QUEUE_LENGTH_MAX:], last_number=number)

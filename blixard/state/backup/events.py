@@ -23,7 +23,7 @@ def with_failed_backup(state: ClusterState, operation: BackupOperationRecord) ->
         return state
     covered = (ProblemKind.OPERATION_FAILED, f"operation/{operation.id}")
     return notifications.raise_event(
-        state, notifications.backup_failed(vm, operation.message), [covered]
+        state, notifications.backup_failed(vm, operation.message), [covered], unless_queued=True
     )
 
 

@@ -20,6 +20,7 @@ SHOWN = """\
  virtual CPUs       16 per physical CPU
  disk kept free     5 %
  exceeding a limit  is refused
+ load balancing     disabled
 
  NAME   STATE   VMS  MEMORY            VCPUS    DISK FREE       VERSION  WHY
  demo1  active  0    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        -

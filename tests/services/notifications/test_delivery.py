@@ -176,7 +176,7 @@ async def test_an_error_in_a_rule_for_problems_does_not_stop_the_daemon(
     assert not node.defects
 
 
-async def test_a_cluster_without_targets_commits_nothing_for_a_failed_backup(
+async def test_a_cluster_without_targets_commits_no_event_for_a_failed_backup(
     node: InProcessNode,
 ) -> None:
     await node.apply("web1", image="tiny:1", memory_mib=64)
@@ -185,4 +185,6 @@ async def test_a_cluster_without_targets_commits_nothing_for_a_failed_backup(
     index = node.node.consensus.applied_index
     with pytest.raises(BlixardError):
         await back_up(node, "web1")
-    assert node.node.consensus.applied_index == index
+    # The two entries begin and end the backup's operation.
+    assert node.node.consensus.applied_index == index + 2
+    assert not node.state.notifications.queue

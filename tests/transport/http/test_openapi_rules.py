@@ -62,6 +62,16 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
     "SetPoolRequest": {"spec": {"name": "a"}},
+    "CheckCephPoolRequest": {
+        "spec": {
+            "name": "a",
+            "driver": "rbd",
+            "ceph_monitors": ["192.0.2.1"],
+            "ceph_pool": "vms",
+            "ceph_user": "blixard",
+        },
+        "ceph_key": "AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA==",
+    },
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
     "SetOffsiteCopyRequest": {"spec": {"name": "a"}},
     "SetNetworkRequest": {"spec": {"name": "a"}},
