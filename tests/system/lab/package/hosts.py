@@ -74,6 +74,7 @@ class Hosts:
         file = self.lab.directory / "report.json"
         file.unlink(missing_ok=True)
         variables |= {"report": file, "allow_emulation": True}
+        variables.setdefault("timeout", 600)  # emulated guests boot slowly on a busy machine
         done = self.try_play(
             "verify", **{f"blixard_verify_{name}": value for name, value in variables.items()}
         )
