@@ -48,6 +48,7 @@ def info(client: Client, params: dict) -> dict:
             "spec": cluster[name]["spec"] if name in cluster else None,
             "nodes": [node["name"] for node in nodes if name in node["networks"]],
             "missing_on": [node["name"] for node in nodes if name not in node["networks"]],
+            "unavailable": cluster.get(name, {}).get("unavailable", {}),
         }
         for name in sorted({name for node in nodes for name in node["networks"]}.union(cluster))
         if not params["name"] or name == params["name"]

@@ -74,6 +74,11 @@ networks:
       type: list
       elements: str
       sample: [node3]
+    unavailable:
+      description: The reason of each node that cannot provide a cluster network.
+      type: dict
+      sample: {node3: the host has no bridge br0}
+      version_added: 0.15.0
 msg:
   description: A short summary.
   type: str

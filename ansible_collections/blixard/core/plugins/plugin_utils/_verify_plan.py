@@ -182,7 +182,8 @@ def _resource_results(hosts, networks, pools, stores):
         for node in sorted(set(network["missing_on"]).intersection(expected, nodes)):
             # Only a cluster network states which nodes should have it.
             status, remedy = "fail" if network["spec"] else "warn", "Create the bridge, and check the node's settings."
-            yield result(status, "network", node, network["name"], "the node lacks this network", remedy)
+            reason = network["unavailable"].get(node, "the node lacks this network")
+            yield result(status, "network", node, network["name"], reason, remedy)
     for pool in pools:
         name, path = pool["spec"]["name"], pool["spec"]["path"]
         remedy = f"Mount {path} read-write." if path else "Check that the host has ceph-common, and reaches Ceph."

@@ -9,7 +9,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._verify_plan import T
 from ansible_collections.blixard.core.plugins.plugin_utils._verify_report import report
 
 LIMITS = {"allow_emulation": False, "min_mtu": 1500, "min_mbit": 900, "max_flush_ms": 10}
-LAN = {"name": "lan", "kind": "bridge", "spec": {"bridge": "br0"}, "nodes": ["a", "b"], "missing_on": []}
+LAN = {"name": "lan", "kind": "bridge", "spec": {"bridge": "br0"}, "nodes": ["a", "b"], "missing_on": [], "unavailable": {}}
 LINK = {"node": "b", "migration_port": 7004, "probe_port": 7020, "mtu": 1500, "mbit_per_second": 940}
 OPERATION = {"source": "a", "created_at_ms": 0, "since_ms": 2000, "progress": {"downtime_ms": 30}}
 HOP = {"target": "b", "error": "", "operation": OPERATION, "connection_lost": False}
@@ -137,3 +137,8 @@ def test_only_an_expendable_host_is_reset():
     assert obstacles() == []
     for change in ({"vm": "web1"}, {"domain": "2"}, {"quorum": False}, {"watchdog": 0}, {"controller": "own"}):
         assert len(obstacles(**change)) == 1
+
+
+def test_a_missing_network_is_reported_with_the_reason_of_its_node():
+    lan = dict(LAN, nodes=["a"], missing_on=["b"], unavailable={"b": "the host has no bridge br0"})
+    assert "fail network b: the host has no bridge br0" in problems(planned(networks=[lan]))
