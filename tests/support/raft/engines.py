@@ -82,7 +82,8 @@ class Engines:
         self._root = root
         self._service = service
         self._options = options or Options()
-        ports = free_ports(2 * size)
+        self._reservations = [_reserve_port() for _ in range(2 * size)]
+        ports = [reservation.getsockname()[1] for reservation in self._reservations]
         self.peer_ports = dict(zip(self.numbers, ports[:size], strict=True))
         self._client_ports = dict(zip(self.numbers, ports[size:], strict=True))
         self.dial = {number: f"{_HOST}:{port}" for number, port in self.peer_ports.items()}
@@ -126,9 +127,11 @@ class Engines:
         process.join()
 
     def close(self) -> None:
-        """Kill all running members."""
+        """Kill all running members, and release their ports."""
         for number in tuple(self._processes):
             self.kill(number)
+        for reservation in self._reservations:
+            reservation.close()
 
     def _directory(self, number: int) -> Path:
         return self._root / f"member-{number}"
@@ -146,6 +149,17 @@ def engines(
         yield made
     finally:
         made.close()
+
+
+def _reserve_port() -> socket.socket:
+    """Return a bound socket that does not listen, so that a server can still use its port.
+
+    Otherwise the kernel could give the port to another socket while the member is not running.
+    """
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind((_HOST, 0))
+    return reservation
 
 
 def free_ports(count: int) -> list[int]:
