@@ -22,7 +22,9 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.network import NetworkSpec
 from blixard.model.notification import NotificationTargetSpec, TargetType
+from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.pool import PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import policies as g
@@ -161,6 +163,17 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
     "SetPoolRequest": {"spec": PoolSpec(name="fast", path="/nonexistent/fast")},
+    "CheckCephPoolRequest": {
+        "spec": PoolSpec(
+            name="ceph",
+            driver=PoolDriver.RBD,
+            ceph_monitors=("127.0.0.1:1",),
+            ceph_pool="vms",
+            ceph_user="blixard",
+        ),
+        "ceph_key": "AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA==",
+    },
+    "SetOffsiteCopyRequest": {"spec": OffsiteCopySpec(name="far")},
     "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
     "SetNetworkRequest": {"spec": NetworkSpec(name="backend")},
     "SetSecurityGroupRequest": {"spec": SecurityGroupSpec(name="web")},
