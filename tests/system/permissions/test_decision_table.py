@@ -320,7 +320,8 @@ def expected_visibility(
     # ApplyVm may start a VM for a viewer. Its other effects are denied later, by the handler.
     if policies and method.name in {"StartVm", "ApplyVm"} and caller.role is Role.VIEWER:
         allowed = True
-    if policies and method.name == "ExecInVm" and name == "mine":
+    # The drill's request has a command, which needs the permission for ExecInVm.
+    if policies and method.name in {"ExecInVm", "DrillVmBackup"} and name == "mine":
         allowed = False
     if caller.tenants:
         delegated = caller.delegated and method.key in delegation.DELEGATED_METHODS
