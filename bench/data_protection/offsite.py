@@ -8,8 +8,9 @@ with random bytes, 1 MiB at a time, at random 4 KiB-aligned offsets.
 - restic: the faster of ``restic copy`` from a local repository after a local backup, and ``restic
   backup`` of the disk straight to S3; and ``restic restore`` with ``sync``.
 
-The results also have the time of Blixard's local backup. Memory is the peak of the daemon's IO
-processes plus the growth of the daemon since it was idle.
+The results also have the time of Blixard's local backup, and each job's CPU time, including that of
+the S3 server. Memory is the peak of the daemon's IO processes plus the growth of the daemon since
+it was idle.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ import statistics
 import subprocess
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from bench.common.processes import peak_rss_mib, reset_peak_rss, tree
+from bench.common.processes import peak_rss_mib, reset_peak_rss, total_cpu_seconds, tree
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
@@ -44,6 +46,8 @@ PEERS = {
     "increment": ("restic_copy", "restic_backup"),
     "restore": ("restic",),
 }
+_SERVER_STARTS_MAX = 5
+_IDLE_CPU_SHARE_MAX = 0.03
 _TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
 
 
@@ -82,8 +86,29 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
+@contextmanager
+def _idle_s3_server() -> Iterator[str]:
+    """Run SeaweedFS, and yield its endpoint.
+
+    After some starts, a busy loop in the master of SeaweedFS 4.18 takes a whole core from the tools
+    that are measured. Such a server is replaced.
+    """
+    for _ in range(_SERVER_STARTS_MAX):
+        with s3_server("seaweedfs") as endpoint:
+            if any(_cpu_share() <= _IDLE_CPU_SHARE_MAX for _ in range(5)):
+                yield endpoint
+                return
+    raise CannotMeasure("SeaweedFS stays busy without any requests")
+
+
+def _cpu_share() -> float:
+    before = total_cpu_seconds()
+    time.sleep(1)
+    return total_cpu_seconds() - before
+
+
 def _run_once(mebibytes: int, number: int) -> dict[str, float]:
-    with s3_server("seaweedfs") as endpoint, scratch_directory() as root:
+    with _idle_s3_server() as endpoint, scratch_directory() as root:
         bucket = Bucket(endpoint)
         create_key(root / "key")
         settings = {
@@ -182,9 +207,10 @@ class _Comparison:
         for side in sorted(ways, reverse=bool(self._number % 2)):
             for pid in (self._daemon.pid, *self._io_processes()):
                 reset_peak_rss(pid)
-            begun = time.perf_counter()
+            cpu_before, begun = total_cpu_seconds(), time.perf_counter()
             ways[side]()
             self.figures[f"{job}_{side}_seconds"] = time.perf_counter() - begun
+            self.figures[f"{job}_{side}_cpu_seconds"] = total_cpu_seconds() - cpu_before
             if side == "ours":
                 peaks = map(peak_rss_mib, (self._daemon.pid, *self._io_processes()))
                 self.figures[f"{job}_memory_mib"] = sum(peaks) - self._idle_mib
