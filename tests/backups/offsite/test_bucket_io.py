@@ -70,8 +70,12 @@ def test_a_bucket_file_must_be_private(tmp_path: Path) -> None:
 
 
 class _OneObject:
+    def __init__(self) -> None:
+        self.requests: list[tuple[str, int, int]] = []
+
     def get(self, key: str, version: str, start: int, end: int) -> bytes:
         assert 0 <= start < end <= len(OBJECT)
+        self.requests.append((key, start, end))
         return OBJECT[start:end]
 
 
@@ -88,7 +92,28 @@ def test_any_ranges_are_read_correctly(requests: list[list[tuple[int, int]]]) ->
             if number == 1:
                 reader.prefetch_tails([("pack", version)])
             expected = [OBJECT[offset : offset + length] for offset, length in ranges]
-            assert reader.read("pack", version, ranges) == expected
+            assert reader.read("pack", version, ranges, [("next", version)]) == expected
+
+
+@pytest.mark.parametrize("length", [10, 60])
+def test_consecutive_reads_download_each_segment_ahead_also_in_the_next_object(
+    monkeypatch: pytest.MonkeyPatch, length: int
+) -> None:
+    monkeypatch.setattr(downloads, "SEGMENT_BYTES", 100)
+    monkeypatch.setattr(downloads, "_SEQUENTIAL_BYTES", 50)
+    client: Any = _OneObject()
+    version = Version("1", len(OBJECT), 0)
+    with ThreadPoolExecutor(1) as executor:
+        reader = downloads.Downloads(client, executor)
+        for offset in range(0, len(OBJECT), length):
+            reader.read("first", version, [(offset, length)], [("second", version)])
+    segments = [(key, start) for key, start, end in client.requests if end - start == 100]
+    assert segments == [
+        *(("first", start) for start in range(0, 1000, 100)),
+        ("second", 0),
+        ("second", 100),
+    ]
+    assert len(client.requests) - len(segments) < 50 / length
 
 
 def test_neighbouring_ranges_share_a_request() -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, Future
+from itertools import islice
 
 from blixard.backups.store_io.s3.client import BucketClient, Version
 
@@ -12,7 +13,7 @@ GAP_BYTES_MAX = 256 << 10
 """Two ranges with at most this gap between them are read with one request."""
 SEGMENT_BYTES = 4 << 20
 _SEQUENTIAL_BYTES = 2 << 20
-"""A read of this length counts as sequential, and starts the read-ahead."""
+"""Consecutive reads of this total length count as sequential, and start the read-ahead."""
 _SEGMENTS_AHEAD = 2
 _SEGMENTS_KEPT = 6
 TAIL_BYTES = 64 << 10
@@ -41,6 +42,8 @@ class Downloads:
         self._client, self._executor = client, executor
         self._segments: dict[tuple[str, str, int], Future[bytes]] = {}
         self._tails: dict[tuple[str, str], Future[bytes]] = {}
+        self._run = ("", 0, 0)
+        """The key, the start and the end of the latest consecutive reads."""
 
     def prefetch_tails(self, objects: Iterable[tuple[str, Version]]) -> None:
         """Start to download the end of each object, for later reads."""
@@ -52,13 +55,22 @@ class Downloads:
         while len(self._tails) > _TAILS_KEPT:
             del self._tails[next(iter(self._tails))]
 
-    def read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        """Return the data of each (offset, length) range, shortened if the object ends first."""
+    def read(
+        self,
+        key: str,
+        version: Version,
+        ranges: Sequence[tuple[int, int]],
+        following: Sequence[tuple[str, Version]] = (),
+    ) -> list[bytes]:
+        """Return the data of each (offset, length) range, shortened if the object ends first.
+
+        :param following: the objects in which the read-ahead continues after this object.
+        """
         pieces: dict[int, Future[bytes]] = {}
         tail, tail_start = self._tails.get((key, version.id)), max(0, version.size - TAIL_BYTES)
         for start, end in merge_ranges(ranges, version.size):
             first, last = start // SEGMENT_BYTES, (end - 1) // SEGMENT_BYTES
-            is_sequential = end - start >= _SEQUENTIAL_BYTES
+            is_sequential = self._extend_run(key, start, end) >= _SEQUENTIAL_BYTES
             numbers = range(first, last + 1)
             if tail is not None and start >= tail_start:
                 pieces[tail_start] = tail
@@ -67,9 +79,9 @@ class Downloads:
             else:
                 pieces[start] = self._executor.submit(self._client.get, key, version.id, start, end)
             if is_sequential:
-                for number in range(last + 1, last + 1 + _SEGMENTS_AHEAD):
-                    if number * SEGMENT_BYTES < version.size:
-                        self._segment(key, version, number)
+                segments = _segments_of([(key, version), *following])
+                for segment in islice(segments, last + 1, last + 1 + _SEGMENTS_AHEAD):
+                    self._segment(*segment)
         while len(self._segments) > _SEGMENTS_KEPT:
             del self._segments[next(iter(self._segments))]
         try:
@@ -81,6 +93,14 @@ class Downloads:
             raise
         return _cut(data, ranges, version.size)
 
+    def _extend_run(self, key: str, start: int, end: int) -> int:
+        """Record a read, and return the length of the consecutive reads that end with it."""
+        run_key, run_start, run_end = self._run
+        if key != run_key or not 0 <= start - run_end <= GAP_BYTES_MAX:
+            run_start = start
+        self._run = (key, run_start, end)
+        return end - run_start
+
     def _segment(self, key: str, version: Version, number: int) -> Future[bytes]:
         if (key, version.id, number) not in self._segments:
             start = number * SEGMENT_BYTES
@@ -88,6 +108,12 @@ class Downloads:
             download = self._executor.submit(self._client.get, key, version.id, start, end)
             self._segments[key, version.id, number] = download
         return self._segments[key, version.id, number]
+
+
+def _segments_of(objects: Iterable[tuple[str, Version]]) -> Iterator[tuple[str, Version, int]]:
+    for key, version in objects:
+        for number in range(-(-version.size // SEGMENT_BYTES)):
+            yield key, version, number
 
 
 def _cut(pieces: dict[int, bytes], ranges: Sequence[tuple[int, int]], size: int) -> list[bytes]:

@@ -73,15 +73,19 @@ class BucketOperations:
         return Reply(), []
 
     def _read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+        if not key.startswith(f"{_PACKS}/"):
+            return self._downloads.read(key, version, ranges)
         # A new node reads the table at the end of every pack, in the order of their names. One
         # request at a time would delay its first restore by half an hour for each TiB.
-        if key.startswith(f"{_PACKS}/") and [sum(each) for each in ranges] == [version.size]:
-            position = bisect_left(self._sorted_packs, key)
-            keys = self._sorted_packs[position : position + _REQUESTS_MAX]
-            self._downloads.prefetch_tails(
-                (other, listed) for other in keys if (listed := self._listed_version(other))
-            )
-        return self._downloads.read(key, version, ranges)
+        position = bisect_left(self._sorted_packs, key)
+        if [sum(each) for each in ranges] == [version.size]:
+            self._downloads.prefetch_tails(self._listed_packs(position, _REQUESTS_MAX))
+        # A run numbers its packs in the order of the disk, so a restore continues in the next pack.
+        return self._downloads.read(key, version, ranges, self._listed_packs(position + 1, 1))
+
+    def _listed_packs(self, position: int, limit: int) -> list[tuple[str, Version]]:
+        keys = self._sorted_packs[position : position + limit]
+        return [(key, version) for key in keys if (version := self._listed_version(key))]
 
     def _query(self, operation: Operation, key: str, names: Sequence[str]) -> list[int]:
         match operation:
