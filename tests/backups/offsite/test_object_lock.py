@@ -51,6 +51,10 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
 
     new = sites(bucket, name="other")
     assert new.verify() == {first.id: "", second.id: ""}
+    drill = new.client.wait_operation(new.client.drill_vm_backup("web1", store="offsite").id)
+    assert (drill.state, drill.backup) == (OperationState.COMPLETED, second.id), drill.message
+    passed = [b.id for b in new.client.vm_backups(store="offsite") if b.drill and b.drill.passed]
+    assert passed == [second.id]
     new.client.restore_vm("web1", store="offsite", keep_identity=True)
     request = RestoreVmRequest(name="web1", backup=first.id, store="offsite", new_name="earlier")
     operation = new.client.wait_operation(new.client.start_backup_operation(request).id)
