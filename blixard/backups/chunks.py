@@ -9,16 +9,19 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import groupby
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
 from blixard.backups.pack_reader import PackReader
-from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry
+from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry, StoredChunk
 from blixard.backups.store_io.path import StorePath
+
+T = TypeVar("T")
+_ReadPack = Callable[[str, Sequence[PackEntry]], dict[bytes, T]]
 
 RESERVE_BYTES = 8 << 20
 """Space that writers leave free, because pruning writes new packs before it frees old packs."""
@@ -146,6 +149,14 @@ class ChunkStore:
             if self._pack.is_full:
                 self.flush()
 
+    def put_stored(self, chunks: Mapping[bytes, StoredChunk]) -> None:
+        """Add chunks as `put` does. They come from `read_stored` of a store with the same key."""
+        for digest, chunk in chunks.items():
+            if digest not in self._pack.entries:
+                self._pack.add_stored(digest, chunk)
+                if self._pack.is_full:
+                    self.flush()
+
     def flush(self) -> None:
         """Write the pack that is being filled."""
         assert self._lease is not None, "a writer holds a lease"
@@ -197,28 +208,39 @@ class ChunkStore:
         chunks = {
             digest: self._pack.chunk(digest) for digest in digests if digest in self._pack.entries
         }
-        chunks |= self.read_from(
-            self.pack_sizes, [digest for digest in digests if digest not in chunks]
-        )
+        flushed = [digest for digest in digests if digest not in chunks]
+        return chunks | self._read_flushed(flushed, self.reader.read)
+
+    def read_stored(self, digests: Sequence[bytes]) -> dict[bytes, StoredChunk]:
+        """Return the stored form of the flushed chunks that can be read, each verified."""
+        return self._read_flushed(digests, self.reader.read_stored)
+
+    def read_from(
+        self, pack_names: Collection[str], digests: Sequence[bytes]
+    ) -> dict[bytes, bytes]:
+        """Return the requested chunks that can be read from the packs in `pack_names`."""
+        return self._read_packs(pack_names, digests, self.reader.read)
+
+    def _read_flushed(self, digests: Sequence[bytes], read_pack: _ReadPack[T]) -> dict[bytes, T]:
+        chunks = self._read_packs(self.pack_sizes, digests, read_pack)
         missing = [digest for digest in digests if digest not in chunks]
         may_rescan = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
         # This reader has no lease, so pruning may have moved the missing chunks to new packs.
         # Rescan to find those packs.
         if missing and self._lease is None and may_rescan:
             self.rescan()
-            chunks |= self.read_from(self.pack_sizes, missing)
+            chunks |= self._read_packs(self.pack_sizes, missing, read_pack)
             if any(digest not in chunks for digest in missing):
                 self._last_futile_rescan_at = time.monotonic()
         return chunks
 
-    def read_from(
-        self, pack_names: Collection[str], digests: Sequence[bytes]
-    ) -> dict[bytes, bytes]:
-        """Return the requested chunks that can be read from the packs in `pack_names`."""
-        chunks: dict[bytes, bytes] = {}
+    def _read_packs(
+        self, pack_names: Collection[str], digests: Sequence[bytes], read_pack: _ReadPack[T]
+    ) -> dict[bytes, T]:
+        chunks: dict[bytes, T] = {}
         for pack, entries in self._group_by_pack(pack_names, digests):
             wanted = [entry for entry in entries if entry.digest not in chunks]
-            chunks |= self.reader.read(pack, wanted)
+            chunks |= read_pack(pack, wanted)
         return chunks
 
     def _next_pack_name(self) -> str:

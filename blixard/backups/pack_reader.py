@@ -7,11 +7,16 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 from blixard.backups import marks, packs
+from blixard.backups.cipher import Cipher
 from blixard.backups.directory import StoreDirectory
-from blixard.backups.packs import CorruptDataError, PackEntry
+from blixard.backups.packs import CorruptDataError, PackEntry, StoredChunk
 from blixard.backups.store_io.path import StoreFile
+
+T = TypeVar("T")
+_Decode = Callable[[PackEntry, bytes, Cipher], T]
 
 PACK_REMOVED_ERRORS = {errno.ENOENT, errno.ESTALE}
 """The errors for a pack that another node has removed."""
@@ -41,15 +46,11 @@ class PackReader:
 
     def read(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, bytes]:
         """Return the chunks by digest. Missing and damaged chunks are omitted."""
-        chunks: dict[bytes, bytes] = {}
-        for start in range(0, len(entries), _BATCH_CHUNKS):
-            batch = entries[start : start + _BATCH_CHUNKS]
-            try:
-                chunks |= self._read_verified(pack, batch)
-            except (OSError, CorruptDataError):  # find out which chunks are affected
-                for entry in batch:
-                    chunks |= self._read_chunk(pack, entry)
-        return chunks
+        return self._read(pack, entries, packs.decode_chunk)
+
+    def read_stored(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, StoredChunk]:
+        """Verify the chunks as `read` does, but return their stored form."""
+        return self._read(pack, entries, packs.verify_chunk)
 
     def verify(self, pack: str) -> None:
         """Read a pack's table and all of its chunks."""
@@ -65,9 +66,20 @@ class PackReader:
             for start in range(0, len(entries), _BATCH_CHUNKS):
                 self.read(pack, entries[start : start + _BATCH_CHUNKS])
 
-    def _read_chunk(self, pack: str, entry: PackEntry) -> dict[bytes, bytes]:
+    def _read(self, pack: str, entries: Sequence[PackEntry], decode: _Decode[T]) -> dict[bytes, T]:
+        chunks: dict[bytes, T] = {}
+        for start in range(0, len(entries), _BATCH_CHUNKS):
+            batch = entries[start : start + _BATCH_CHUNKS]
+            try:
+                chunks |= self._read_verified(pack, batch, decode)
+            except (OSError, CorruptDataError):  # find out which chunks are affected
+                for entry in batch:
+                    chunks |= self._read_chunk(pack, entry, decode)
+        return chunks
+
+    def _read_chunk(self, pack: str, entry: PackEntry, decode: _Decode[T]) -> dict[bytes, T]:
         try:
-            return self._directory.retry_on_eio(lambda: self._read_verified(pack, [entry]))
+            return self._directory.retry_on_eio(lambda: self._read_verified(pack, [entry], decode))
         except OSError as error:
             if error.errno not in PACK_REMOVED_ERRORS:
                 raise
@@ -79,7 +91,9 @@ class PackReader:
         marks.mark_pack_damaged(self._directory, pack)
         self._on_damage(pack)
 
-    def _read_verified(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, bytes]:
+    def _read_verified(
+        self, pack: str, entries: Sequence[PackEntry], decode: _Decode[T]
+    ) -> dict[bytes, T]:
         self._directory.heartbeat()
         file = self._open_pack(pack)
         try:
@@ -91,7 +105,7 @@ class PackReader:
             raise
         self.read_bytes += sum(map(len, stored))
         return {
-            entry.digest: packs.decode_chunk(entry, data, self._directory.cipher)
+            entry.digest: decode(entry, data, self._directory.cipher)
             for entry, data in zip(entries, stored, strict=True)
         }
 

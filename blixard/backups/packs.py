@@ -48,6 +48,13 @@ class PackEntry(NamedTuple):
     compressed: bool
 
 
+class StoredChunk(NamedTuple):
+    """A chunk as a pack holds it. The data is valid in every store that has the same key."""
+
+    data: bytes | memoryview
+    compressed: bool
+
+
 class PackBuilder:
     """A pack that is being filled."""
 
@@ -67,8 +74,12 @@ class PackBuilder:
         compressed = self._compressor.compress(chunk)
         is_worth_compressing = len(compressed) < len(chunk) - len(chunk) // 32
         stored = self._cipher.encrypt(compressed if is_worth_compressing else chunk, digest)
-        self.entries[digest] = PackEntry(digest, len(self._data), len(stored), is_worth_compressing)
-        self._data += stored
+        self.add_stored(digest, StoredChunk(stored, is_worth_compressing))
+
+    def add_stored(self, digest: bytes, chunk: StoredChunk) -> None:
+        """Add a chunk that is not in the pack yet, and is already compressed and encrypted."""
+        self.entries[digest] = PackEntry(digest, len(self._data), len(chunk.data), chunk.compressed)
+        self._data += chunk.data
 
     def chunk(self, digest: bytes) -> bytes:
         """Return a chunk that was added to this pack."""
@@ -138,3 +149,12 @@ def decode_chunk(entry: PackEntry, stored: bytes, cipher: Cipher) -> bytes:
     if not chunk or cipher.digest(chunk) != entry.digest:
         raise CorruptDataError("has a damaged chunk")
     return chunk
+
+
+def verify_chunk(entry: PackEntry, stored: bytes, cipher: Cipher) -> StoredChunk:
+    """Verify a chunk as `decode_chunk` does, but return its stored form.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
+    decode_chunk(entry, stored, cipher)
+    return StoredChunk(stored, entry.compressed)

@@ -9,18 +9,18 @@ which a copy of files would upload again. Two rules hold at every moment:
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Collection, Iterable
 from functools import partial
 
 from blixard.backups import manifest
 from blixard.backups.chunks import ChunkStore
-from blixard.backups.concurrency import run_concurrently
 from blixard.backups.directory import MARKER
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.offsite.bucket import BucketWriter
 from blixard.backups.offsite.pruning import GRACE_SECONDS, block_list_names
-from blixard.backups.packs import CorruptDataError
+from blixard.backups.packs import CorruptDataError, StoredChunk
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.store_io.protocol import BucketError
 from blixard.model.errors import BlixardError, Code
@@ -47,7 +47,7 @@ class BucketTarget:
         self.chunks = bucket.open_chunks(writer)
         for pack in known_locks.keys() - self.chunks.pack_sizes.keys():
             del known_locks[pack]
-        self._packs_by_list: dict[str, frozenset[str]] = {}
+        self._packs_by_list: dict[str, tuple[str, ...]] = {}
 
     def lock_marker(self) -> None:
         """Lock the store's marker file, and thereby check that the bucket supports object lock."""
@@ -84,7 +84,8 @@ class BucketTarget:
 
         :raises CorruptDataError: if a chunk is in no pack.
         """
-        self._packs_by_list[name] = frozenset(self.chunks.packs_of(list(digests)))
+        # A TiB has 65,536 block lists, so their entries share the packs' names.
+        self._packs_by_list[name] = tuple(map(sys.intern, self.chunks.packs_of(list(digests))))
 
     def note_stored_backup(self, label: BackupLabel) -> list[str]:
         """Record the packs of a backup from the bucket's own data, and return its block lists.
@@ -135,7 +136,10 @@ class BucketTarget:
 
 
 class BackupCopier:
-    """Copies backups between two open stores. Each store works in its own thread."""
+    """Copies backups between two open stores. Each store works in its own thread.
+
+    Both stores must have the same key, because chunks are copied in their stored form.
+    """
 
     def __init__(self, source: StoreHandle, bucket: StoreHandle, target: BucketTarget) -> None:
         self._source, self._bucket, self._target = source, bucket, target
@@ -170,7 +174,11 @@ class BackupCopier:
     async def _copy(self, label: BackupLabel, lists: list[str], new_manifest: bytes | None) -> None:
         target = self._target
         for _ in range(_ATTEMPTS):
-            await run_concurrently([n for n in lists if not target.has_list(n)], self._copy_list)
+            # Concurrent lists would be interleaved in the packs, and a restore would then download
+            # each pack several times. The uploads still overlap with the reads.
+            for name in lists:
+                if not target.has_list(name):
+                    await self._copy_list(name)
             if await self._bucket.run(lambda _: target.commit(label, lists, new_manifest)):
                 return
         raise BlixardError(
@@ -208,12 +216,12 @@ def _with_referenced(chunks: ChunkStore, name: str) -> list[bytes]:
     return [digest, *manifest.referenced_chunks(chunks.get(digest))]
 
 
-def _read_chunks(store: OpenStore, digests: list[bytes]) -> dict[bytes, bytes]:
-    chunks = store.chunks.read(digests)
+def _read_chunks(store: OpenStore, digests: list[bytes]) -> dict[bytes, StoredChunk]:
+    chunks = store.chunks.read_stored(digests)
     if len(chunks) < len(digests):
         raise CorruptDataError("has chunks that are missing or damaged")
     return {digest: chunks[digest] for digest in digests}
 
 
-def _add_chunks(_: OpenStore, target: BucketTarget, chunks: dict[bytes, bytes]) -> None:
-    target.chunks.add(chunks)
+def _add_chunks(_: OpenStore, target: BucketTarget, chunks: dict[bytes, StoredChunk]) -> None:
+    target.chunks.put_stored(chunks)

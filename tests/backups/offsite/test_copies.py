@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from blixard.backups import packs
+from blixard.backups.keys import load_cipher
 from blixard.client import Client
 from blixard.model.errors import BlixardError
 from blixard.model.offsite import OffsiteCopySpec, OffsiteState
@@ -48,6 +50,27 @@ def test_the_bucket_has_its_own_retention_and_frees_its_space(endpoint: str, sit
     assert site.copy().copied_backups == 0, "expired backups of the store are not copied again"
     site.client.restore_vm("web1", store="offsite", new_name="back")
     assert site.disks("back") == site.disks()
+
+
+def test_chunks_are_copied_in_their_stored_form_and_in_the_order_of_the_disk(
+    endpoint: str, sites: Sites, tmp_path: Path
+) -> None:
+    bucket, block_count = Bucket(endpoint), 400  # two block lists in one pack
+    site = sites(bucket)
+    site.set_up()
+    site.back_up(0, blocks=block_count)
+    site.copy()
+    (key,), (local_pack,) = bucket.object_keys("packs"), store_files(site.store, "packs")
+    pack, cipher = bucket.read(key), load_cipher(tmp_path / "key")
+    trailer = pack[-packs.TRAILER.size :]
+    table = pack[: -len(trailer)][-packs.table_bytes(trailer, len(pack), cipher) :]
+    entries = packs.decode_table(Path(key).name, table, trailer, len(pack), cipher)
+    disk = seeded_bytes((0, "root"), block_count * BLOCK)
+    digests = [cipher.digest(disk[at : at + BLOCK]) for at in range(0, len(disk), BLOCK)]
+    copied = [entry for entry in entries if entry.digest in digests]
+    assert [entry.digest for entry in copied] == digests
+    # Encrypting the chunk again would have chosen another nonce.
+    assert pack[copied[0].offset :][: copied[0].length] in local_pack.read_bytes()
 
 
 @pytest.mark.parametrize("is_missing", [False, True])
