@@ -7,7 +7,9 @@ the packs that were already uploaded.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -28,7 +30,7 @@ from blixard.model.vm_backup import IDS_MAX, backup_id
 from blixard.model.volume import MIB
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.outcomes import raise_if_refused
-from blixard.scheduler.backup.offsite import lock_until, retained_ids
+from blixard.scheduler.backup.offsite import lock_until, retained_ids, time_of
 from blixard.state.nodes.state_backup import pack
 
 PRUNE_INTERVAL_MS = 6 * 3_600_000
@@ -68,9 +70,13 @@ async def run_offsite_copy(
         # List the backups before scanning the packs, so that the scan finds all of their chunks.
         available = await source.run(_intact_labels)
         stored = await bucket.run(lambda store: set(store.directory.labels()))
+        tied = _sharing_a_second(available | stored)
+        exact_ms = await source.run(partial(_read_times, labels=tied & available))
+        exact_ms |= await bucket.run(partial(_read_times, labels=tied - available))
         until = lock_until(spec.lock_days, ports.now_ms())
         target = await bucket.run(partial(_open_target, spec=spec, until=until, memory=memory))
-        run = _Run(ports, spec, bucket, target, BackupCopier(source, bucket, target), stored)
+        copier = BackupCopier(source, bucket, target)
+        run = _Run(ports, spec, bucket, target, copier, stored, exact_ms)
         result = await run.perform(available, memory)
         stores.health[spec.name] = await bucket.run(lambda store: read_health(store.directory))
     if run.problems:
@@ -106,9 +112,11 @@ class _Run:
         target: BucketTarget,
         copier: BackupCopier,
         stored: set[BackupLabel],
+        exact_ms: dict[str, int],
     ) -> None:
         self._ports, self._spec, self._bucket = ports, spec, bucket
         self._target, self._copier, self._stored = target, copier, stored
+        self._exact_ms = exact_ms
         self.problems: list[str] = []
 
     async def perform(self, available: set[BackupLabel], memory: BucketMemory) -> OffsiteResult:
@@ -256,6 +264,7 @@ class _Run:
                 self._spec.keep,
                 self._ports.now_ms(),
                 {label.id for label in group if label in damaged},
+                self._exact_ms,
             )
             retained.update(label for label in group if label.id in ids)
         return retained
@@ -279,6 +288,21 @@ def _intact_labels(store: OpenStore) -> set[BackupLabel]:
 def _clear_damage(store: OpenStore, label: BackupLabel) -> None:
     store.directory.read_manifest(label)  # raises if the damage is in the manifest
     marks.set_backup_damage(store.directory, label, "")
+
+
+def _sharing_a_second(labels: set[BackupLabel]) -> set[BackupLabel]:
+    """Return the backups whose IDs do not tell which of a VM's backups is newer."""
+    seconds = {label: (label.uuid, time_of(label.id)) for label in labels}
+    counts = Counter(seconds.values())
+    return {label for label in labels if counts[seconds[label]] > 1}
+
+
+def _read_times(store: OpenStore, labels: Iterable[BackupLabel]) -> dict[str, int]:
+    times = {}
+    for label in labels:
+        with suppress(CorruptDataError, FileNotFoundError):
+            times[label.id] = store.directory.read_head(label).backup.created_at_ms
+    return times
 
 
 def _read_tenant(store: OpenStore, label: BackupLabel) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime
 
 from blixard.model.offsite import OffsiteCopy, OffsiteCopyRecord, OffsiteState
@@ -85,17 +85,26 @@ def lock_until(lock_days: int, now_ms: int) -> int:
 
 
 def retained_ids(
-    ids: Iterable[str], keep: Retention, now_ms: int, damaged: Collection[str] = ()
+    ids: Iterable[str],
+    keep: Retention,
+    now_ms: int,
+    damaged: Collection[str] = (),
+    exact_ms: Mapping[str, int] | None = None,
 ) -> set[str]:
     """Return the backups of one VM, or of one cluster's state, that a bucket keeps.
 
     A backup's time is taken from its ID, which saves a request for each manifest in each run.
+    An ID has only whole seconds, so `exact_ms` must have the backups that share their second.
     """
-    summaries = [BackupSummary(id_, _time_of(id_), id_ not in damaged) for id_ in ids]
+    times = exact_ms or {}
+    summaries = [
+        BackupSummary(id_, times.get(id_) or time_of(id_), id_ not in damaged) for id_ in ids
+    ]
     return set(select_retained(summaries, keep, now_ms, UTC))
 
 
-def _time_of(backup_id: str) -> int:
+def time_of(backup_id: str) -> int:
+    """Return the start of the second in a backup's ID, as Unix time in milliseconds."""
     try:
         when = datetime.strptime(backup_id[:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
     except ValueError:  # Blixard did not write this name.

@@ -77,7 +77,7 @@ def test_kill_9_at_each_step(
         assert not any(listed.values())
         site.copy()
         assert site.verify() == {backup.id: ""}
-    assert 3 < step < 49
+    assert 3 < step < 49, site.client.offsite_copies()[0].run
     site.client.restore_vm("web1", store="offsite", new_name="back")
     assert site.disks("back") == site.disks()
 

@@ -67,3 +67,11 @@ def test_retention_takes_the_time_from_the_id() -> None:
     invalid = "99999999-999999-5f3a9c01"
     kept = offsite.retained_ids([*ids, invalid], Retention(daily=2), NOW_MS, damaged={ids[-1]})
     assert kept == {ids[3], ids[4], ids[5]}
+
+
+def test_the_newer_of_two_backups_in_one_second_is_kept() -> None:
+    older, newer = "20270131-020000-ffffffff", "20270131-020000-00000000"
+    second_ms = offsite.time_of(older)
+    exact_ms = {older: second_ms + 100, newer: second_ms + 900}
+    kept = offsite.retained_ids(exact_ms, Retention(last=1), second_ms + 1000, exact_ms=exact_ms)
+    assert kept == {newer}
