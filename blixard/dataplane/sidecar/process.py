@@ -174,9 +174,14 @@ async def start(
 
 
 def _environment() -> dict[str, str]:
-    """Return the sidecar's environment: the import path, and a limit on malloc arenas."""
+    """Return the sidecar's environment: the import path, and a limit on malloc arenas.
+
+    A sidecar encrypts and hashes for the daemon, so it also inherits the CPU instructions that
+    OpenSSL must not use; see OPENSSL_ia32cap(3).
+    """
     paths = os.pathsep.join(path for path in sys.path if path)
-    return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8"}
+    inherited = {name: value for name, value in os.environ.items() if name == "OPENSSL_ia32cap"}
+    return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8", **inherited}
 
 
 async def _wait_writable(file: socket.socket) -> None:
