@@ -10,11 +10,14 @@
 All variants alternate on the same file of random bytes. They all run at the movers' priority,
 because other load on the machine would otherwise slow only Blixard. CPU time is the sum of both
 sides.
+
+To measure a CPU without SHA instructions, set ``OPENSSL_ia32cap=:~0x20000000``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import statistics
 import subprocess
@@ -57,7 +60,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         raise CannotMeasure(str(error)) from error
     seconds = {way: _median(copies, "seconds") for way, copies in measured.items()}
     gigabytes = mebibytes * MIB / GB
-    results: dict[str, object] = {"file_mib": mebibytes}
+    results: dict[str, object] = {"file_mib": mebibytes, "sha256_mb_per_second": _hash_rate()}
     for way, copies in measured.items():
         results |= {
             f"{way}_seconds_median": seconds[way],
@@ -85,6 +88,14 @@ def run(*, quick: bool, progress: Progress) -> Report:
             )
         ),
     )
+
+
+def _hash_rate() -> float:
+    """Return the MB/s of SHA-256 on one core, which the first replica's rate cannot exceed."""
+    data = os.urandom(64 * MIB)
+    begun = time.thread_time()
+    hashlib.sha256(data)
+    return len(data) / 1e6 / (time.thread_time() - begun)
 
 
 def _median(copies: list[CopyCost], field: str) -> float:

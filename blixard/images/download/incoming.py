@@ -167,8 +167,12 @@ class IncomingImage:
         if missing := self.missing().count():
             raise BlixardError(Code.FAILED_PRECONDITION, f"{missing} chunks are missing")
         with storage_errors(self._layout.root, "store an image"):
-            if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
-                raise self._hash_mismatch_error()
+            if self._hash is not None:
+                # Sync while the hash catches up, which is slow on a CPU without SHA instructions.
+                self._hash.on_chunks_added()
+                os.fdatasync(self._fd)
+                if self._hash.hexdigest() != manifest.sha256:
+                    raise self._hash_mismatch_error()
             # Downgrade the exclusive lock, which would block users of the image in
             # `ImageStore.hold`.
             fcntl.flock(self._fd, fcntl.LOCK_SH)

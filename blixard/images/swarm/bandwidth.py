@@ -31,6 +31,7 @@ class BandwidthEstimator:
 
     def __init__(self) -> None:
         self.bytes_per_second = inf
+        self.is_settled = False  # whether enough has been sent to exceed a link's initial burst
         self._baseline: SendStats | None = None
 
     def update(self, stats: SendStats) -> None:
@@ -38,5 +39,6 @@ class BandwidthEstimator:
         before = self._baseline = self._baseline or stats
         sent_bytes = stats.bytes - before.bytes
         seconds = stats.seconds - before.seconds - SLOW_START_ROUND_TRIPS * stats.round_trip_seconds
+        self.is_settled = sent_bytes >= 4 * SAMPLE_BYTES_MIN
         if sent_bytes >= SAMPLE_BYTES_MIN and seconds > 0:
             self.bytes_per_second = min(self.bytes_per_second, sent_bytes / seconds)

@@ -332,6 +332,7 @@ class ImageFetch:
                 max(1, len(holders)),
                 kinds,
                 locality_of(node, self.order),
+                accepts_batches=True,
             )
             link.send(m.encode(begin))
             if state is None:
@@ -437,25 +438,30 @@ class ImageFetch:
     ) -> None:
         """Store received chunks. If a piece is complete, cancel the duplicate requests for it."""
         new_bytes = state.intake.store(message, body)
-        piece = message.piece
+        count = message.count if isinstance(message, m.PieceData) else 1
+        pieces = state.intake.shared.pieces.split_mask(message.piece, message.chunks, count)
         if self._on_demand is not None:
-            self._on_demand.on_data(node, piece, message.chunks)
+            for piece, chunks in pieces:
+                self._on_demand.on_data(node, piece, chunks)
+        to_cancel: list[tuple[NeighbourLink, int]] = []
         with self._changed:
             self._progress.record_received(node, len(body))
             state.planner.refund(state.intake.saved_pieces(message, len(body)))
             self._progress.done_bytes += new_bytes
             self._contacts.record_success(node)
-            if state.intake.missing_chunks(piece):
-                state.planner.record_chunks(node, time.monotonic())
-                return
-            is_new = state.planner.missing >> piece & 1
-            others = state.planner.record_arrival(node, piece, time.monotonic())
-            if is_new:
-                state.intake.shared.add([piece])
-            to_cancel = [self._neighbours[peer] for peer in others]
+            now = time.monotonic()
+            for piece, _ in pieces:
+                if state.intake.missing_chunks(piece):
+                    state.planner.record_chunks(node, now)
+                    continue
+                is_new = state.planner.missing >> piece & 1
+                others = state.planner.record_arrival(node, piece, now)
+                if is_new:
+                    state.intake.shared.add([piece])
+                to_cancel += [(self._neighbours[peer], piece) for peer in others]
             if not state.planner.missing:
                 self._changed.notify_all()
-        for neighbour in to_cancel:
+        for neighbour, piece in to_cancel:
             neighbour.cancel(piece)
 
     def _request_more(

@@ -76,14 +76,16 @@ class PieceReceiver:
         :raises InvalidPeerDataError: if the data is invalid.
         :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
         """
-        if not 0 <= message.piece < self.shared.pieces.count:
-            raise InvalidPeerDataError(f"the peer sent piece {message.piece}, which does not exist")
+        count = message.count if isinstance(message, m.PieceData) else 1
+        for piece in (message.piece, message.piece + count - 1):
+            if not 0 <= piece < self.shared.pieces.count:
+                raise InvalidPeerDataError(f"the peer sent piece {piece}, which does not exist")
         start, new_bytes = 0, 0
         try:
             if isinstance(message, m.Patches):
                 chunk_indexes = self.shared.pieces.selected_chunks(message.piece, message.chunks)
                 body = memoryview(self.patch_decoder.decode(chunk_indexes, message, body))
-            runs = self.shared.runs(message.piece, message.chunks)
+            runs = self.shared.runs(message.piece, message.chunks, count)
             if len(body) != (expected := sum(data_bytes for _, data_bytes in runs)):
                 raise InvalidPeerDataError(f"the peer sent {len(body)} bytes instead of {expected}")
             for first, data_bytes in runs:

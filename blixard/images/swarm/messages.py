@@ -18,6 +18,7 @@ import msgspec
 
 from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.images.formats.manifest import HashKind
+from blixard.images.swarm.pieces import BATCH_CHUNKS_MAX
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
@@ -49,6 +50,8 @@ class Begin(Message, tag=0, frozen=True):
     :param kinds: the accepted hash algorithms for the manifest. Older Blixard versions, which
         support only SHA-256, neither send nor read this field.
     :param locality: where the fetching side is. Older Blixard versions ignore this field.
+    :param accepts_batches: whether a `PieceData` may cover several pieces. Older Blixard versions
+        neither send nor read this field.
     """
 
     manifest: bool
@@ -57,6 +60,7 @@ class Begin(Message, tag=0, frozen=True):
     places: Annotated[int, msgspec.Meta(ge=1)] = 1
     kinds: Annotated[tuple[HashKind, ...], msgspec.Meta(min_length=1)] = (HashKind.SHA256,)
     locality: Locality = Locality.NEARBY
+    accepts_batches: bool = False
 
 
 class ManifestPart(Message, tag=1, frozen=True):
@@ -90,15 +94,18 @@ class CancelPieces(Message, tag=3, frozen=True):
 
 
 class PieceData(Message, tag=4, frozen=True):
-    """Carries chunks of one piece, concatenated in the frame body.
+    """Carries chunks of one piece or of a batch of pieces, concatenated in the frame body.
 
-    :param chunks: the bit mask of the included chunks, as in `RequestPieces`.
+    :param chunks: the bit mask of the included chunks, as in `RequestPieces`. In a batch, the mask
+        continues across the pieces.
     :param news: further pieces that the sender announces as available.
+    :param count: the number of consecutive pieces in the batch, starting with `piece`.
     """
 
     piece: int
     chunks: int
     news: tuple[int, ...] = ()
+    count: Annotated[int, msgspec.Meta(ge=1, le=BATCH_CHUNKS_MAX)] = 1
 
 
 class HavePieces(Message, tag=5, frozen=True):

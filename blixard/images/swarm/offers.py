@@ -154,7 +154,12 @@ class SuperSeeder:
         self._expire_offers(now)
         reader, unrelayed = self._readers[node], self._unrelayed[node]
         outstanding = (reader.offered_pieces & ~reader.owned_pieces).bit_count()
-        free_slots = WINDOW_PIECES_MIN + int(reader.rate * AHEAD_SECONDS) - outstanding
+        ahead = int(reader.rate * AHEAD_SECONDS)
+        if len(self._readers) == 1:
+            # The first rate is known only after `RATE_INTERVAL_SECONDS`. A single reader takes no
+            # piece from another, so until then its window grows with each received piece.
+            ahead = max(ahead, reader.received_count)
+        free_slots = WINDOW_PIECES_MIN + ahead - outstanding
         can_relay = self._can_relay(node, now)
         if can_relay:
             free_slots = min(free_slots, int(reader.allowance) - len(unrelayed))

@@ -76,6 +76,11 @@ class PatchEncoder:
         """Update the estimate of the link speed. Call this before each piece."""
         self._bandwidth.update(stats)
 
+    @property
+    def is_link_fast(self) -> bool:
+        """Whether the link has proved too fast for patches."""
+        return self._bandwidth.is_settled and not self._is_slower_than(PATCH_BELOW_BYTES_PER_SECOND)
+
     def encode(
         self, piece: int, chunks: int, data: memoryview, announced: tuple[int, ...]
     ) -> tuple[m.Patches, bytes] | None:

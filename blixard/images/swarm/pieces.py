@@ -21,11 +21,15 @@ A lower target would make the pieces larger. That would delay the other nodes, b
 pass on a piece only once the piece is complete.
 """
 
+BATCH_CHUNKS_MAX = 16
+"""The maximum number of chunks in a batch, which is a run of pieces that is sent as one frame."""
+
 
 class PieceLayout:
     """Maps the chunks of one image to pieces.
 
     :param chunks_per_piece: the number of chunks in each piece except the last.
+    :param pieces_per_batch: the maximum number of pieces in one frame.
     """
 
     def __init__(self, manifest: Manifest) -> None:
@@ -37,11 +41,23 @@ class PieceLayout:
         self.chunk_count = manifest.count
         self.count = -(-manifest.count // per_piece)
         self.piece_bytes = per_piece * manifest.chunk_bytes
+        self.pieces_per_batch = max(1, min(max_chunks, BATCH_CHUNKS_MAX) // per_piece)
 
-    def chunks_of(self, piece: int) -> range:
-        """Return the chunk indexes of a piece."""
+    def chunks_of(self, piece: int, count: int = 1) -> range:
+        """Return the chunk indexes of a piece, or of `count` consecutive pieces."""
         start = piece * self.chunks_per_piece
-        return range(start, min(start + self.chunks_per_piece, self.chunk_count))
+        return range(start, min(start + count * self.chunks_per_piece, self.chunk_count))
+
+    def join_masks(self, masks: Iterable[int]) -> int:
+        """Return the chunk mask of a batch, given the masks of its pieces in order."""
+        return sum(mask << place * self.chunks_per_piece for place, mask in enumerate(masks))
+
+    def split_mask(self, piece: int, chunks: int, count: int) -> list[tuple[int, int]]:
+        """Return each piece of a batch with its chunk mask; the reverse of `join_masks`."""
+        width = self.chunks_per_piece
+        return [
+            (piece + place, chunks >> place * width & (1 << width) - 1) for place in range(count)
+        ]
 
     def selected_chunks(self, piece: int, chunks: int) -> list[int]:
         """Return the chunk indexes that the mask `chunks` selects.

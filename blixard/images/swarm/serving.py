@@ -52,6 +52,7 @@ class ReaderSession:
         self._claim_count = 0
         self._chunk_count = 0
         self._is_distant = False
+        self._accepts_batches = False
         self._requests: deque[tuple[int, int]] = deque()
         self._urgent_requests: deque[tuple[int, int]] = deque()
         self._changed = threading.Condition()
@@ -64,6 +65,7 @@ class ReaderSession:
         """
         self._rank = priority_rank(begin.priority)
         self._is_distant = begin.locality is not m.Locality.NEARBY
+        self._accepts_batches = begin.accepts_batches
         if not self._shared.join(self._reader, self._link.peer, begin, self._wake):
             self._announce_readers()
             return send_refusal(
@@ -110,7 +112,8 @@ class ReaderSession:
             self._changed.notify()
 
     def _send_loop(self) -> None:
-        buffer = memoryview(bytearray(self._shared.pieces.piece_bytes))
+        pieces = self._shared.pieces
+        buffer = memoryview(bytearray(pieces.piece_bytes * pieces.pieces_per_batch))
         try:
             partly = self._shared.is_super_seeded(self._reader)
             self._link.send(m.encode(m.HavePieces(self._take_announcements(), partly=partly)))
@@ -155,8 +158,11 @@ class ReaderSession:
         self._announced_count += len(announcements)
         return announcements
 
-    def _next_request(self) -> tuple[int, int] | None:
-        """Return the next request to serve, or None to let the caller announce new pieces."""
+    def _next_request(self) -> tuple[int, list[int]] | None:
+        """Return the next piece to serve, and the chunk mask of each piece in its batch.
+
+        Return None to let the caller announce new pieces.
+        """
         with self._changed:
             if not self._urgent_requests and not self._requests and not self._ended:
                 self._changed.wait(POLL_SECONDS)
@@ -176,22 +182,46 @@ class ReaderSession:
             if not queue:
                 return None
             self._priority_gate.record_send(rank, time.monotonic())
-            return queue.popleft()
+            piece, chunks = queue.popleft()
+            if rank == URGENT:
+                return piece, [chunks]
+            return piece, [chunks, *self._take_following_requests(piece)]
 
     def _send_piece(
-        self, piece: int, chunks: int, announced: tuple[int, ...], buffer: memoryview
+        self, piece: int, masks: list[int], announced: tuple[int, ...], buffer: memoryview
     ) -> None:
-        if (
-            not self._shared.has_chunks(piece, chunks)
-            or not 0 < chunks < 1 << self._shared.pieces.chunks_per_piece
-        ):
+        if not self._can_serve(piece, masks[0]):
             send_refusal(self._link, f"the peer does not have piece {piece}")
             raise LinkBrokenError(f"the peer requested piece {piece}, which was not announced")
-        length = self._shared.read(piece, chunks, buffer)
         self._patch_encoder.update_bandwidth(self._link.send_stats())
-        patches = self._patch_encoder.encode(piece, chunks, buffer[:length], announced)
-        message, body = patches or (m.PieceData(piece, chunks, announced), buffer[:length])
+        chunks, count = self._shared.pieces.join_masks(masks), len(masks)
+        data = buffer[: self._shared.read(piece, chunks, buffer, count)]
+        patches = self._patch_encoder.encode(piece, chunks, data, announced) if count == 1 else None
+        message, body = patches or (m.PieceData(piece, chunks, announced, count), data)
         self._link.send(m.encode(message), body)
+
+    def _can_serve(self, piece: int, chunks: int) -> bool:
+        return (
+            self._shared.has_chunks(piece, chunks)
+            and 0 < chunks < 1 << self._shared.pieces.chunks_per_piece
+        )
+
+    def _take_following_requests(self, piece: int) -> list[int]:
+        """Dequeue the requests for the pieces that directly follow `piece`; return their masks.
+
+        Each frame costs CPU time on both nodes, and CPU time limits a fast link. A slow link gets
+        single pieces, because the reader can pass on a piece only once its frame is complete.
+        """
+        masks: list[int] = []
+        if not self._accepts_batches or not self._patch_encoder.is_link_fast:
+            return masks
+        for following in range(piece + 1, piece + self._shared.pieces.pieces_per_batch):
+            if not self._requests or self._requests[0][0] != following:
+                break
+            if not self._can_serve(*self._requests[0]):
+                break
+            masks.append(self._requests.popleft()[1])
+        return masks
 
 
 def send_refusal(link: Link, reason: str) -> None:

@@ -172,14 +172,14 @@ class SharedImage:
             return tuple(range(known_count, self.pieces.count)[:ANNOUNCED_PIECES_MAX])
         return self.arrived_since(known_count)
 
-    def read(self, piece: int, chunks: int, buffer: memoryview) -> int:
-        """Read chunks of a piece consecutively into `buffer`; return the number of bytes.
+    def read(self, piece: int, chunks: int, buffer: memoryview, count: int = 1) -> int:
+        """Read chunks of `count` pieces consecutively into `buffer`; return the number of bytes.
 
         :param chunks: the bit mask of the chunks to read.
         :raises OSError: on a disk error, or if the file has been truncated.
         """
         length = 0
-        for run, data_bytes in self.runs(piece, chunks):
+        for run, data_bytes in self.runs(piece, chunks, count):
             view = buffer[length : length + data_bytes]
             if os.preadv(self._fd, [view], run * self.manifest.chunk_bytes) < data_bytes:
                 raise OSError(f"image {self.manifest.sha256} was truncated")
@@ -190,9 +190,9 @@ class SharedImage:
         """Return the descriptor, which is valid while the caller holds a reference."""
         return self._fd
 
-    def runs(self, piece: int, chunks: int) -> list[tuple[int, int]]:
+    def runs(self, piece: int, chunks: int, count: int = 1) -> list[tuple[int, int]]:
         """Return the first chunk index and the byte length of each run of selected chunks."""
-        piece_chunks = self.pieces.chunks_of(piece)
+        piece_chunks = self.pieces.chunks_of(piece, count)
         if (
             piece_chunks and chunks == (1 << len(piece_chunks)) - 1
         ):  # the common case: the entire piece
