@@ -100,7 +100,7 @@ const COLUMNS = [
         {
           label: "Move",
           icon: "edit",
-          needs: "VolumeService/ResizeVolume",
+          needs: APPLY,
           onSelect: () => openDialog(MoveDialog, { volume }),
         },
         {
