@@ -57,5 +57,10 @@ DEFAULT_BOOT_ORDER = (BootDevice.DISK, BootDevice.CDROM)
 HOST_CPU_MODEL = "host"
 """The value of `VmSpec.cpu_model` that gives a guest its host's CPU with all features."""
 
+TUNED_REVISION = 1
+"""The hardware revision that adds one CPU socket, multiqueue NICs and free page reporting."""
+NEWEST_REVISION = TUNED_REVISION
+"""The hardware revision of a new VM."""
+
 FIELDS = ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers")
 """The fields of VmSpec that were added in feature level 11 (HARDWARE_LEVEL)."""

@@ -221,6 +221,7 @@ class VmSpec(Value, frozen=True):
     deletion_protection: bool = False
     boot_order: tuple[str, ...] = ()
     cpu_model: str = ""
+    hardware_revision: int = 0
 
     @property
     def allowed_loss_seconds(self) -> int:

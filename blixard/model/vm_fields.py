@@ -16,7 +16,14 @@ from msgspec.structs import astuple
 from blixard.model import io_limits
 from blixard.model.base import Value
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
-from blixard.model.hardware import BootDevice, DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import (
+    NEWEST_REVISION,
+    BootDevice,
+    DiskBus,
+    GuestClock,
+    GuestOs,
+    NicModel,
+)
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.commands import (
@@ -24,6 +31,7 @@ from blixard.model.replicated.commands import (
     DELETION_PROTECTION_LEVEL,
     DNS_SERVERS_LEVEL,
     GUEST_IDENTITY_LEVEL,
+    HARDWARE_REVISION_LEVEL,
     INSTALLATION_LEVEL,
     POOLS_LEVEL,
     RATE_LIMITS_LEVEL,
@@ -1033,6 +1041,22 @@ FIELDS: tuple[Field, ...] = (
         pattern="[A-Za-z0-9][A-Za-z0-9_.-]*",
         version_added="0.14.0",
         module_notes="C(blixard cluster platform --cpu-models) lists the models.",
+    ),
+    Field(
+        name="hardware_revision",
+        type=FieldType.INTEGER,
+        help=(
+            "Revision of the virtual hardware. Revision 1 has one CPU socket, multiqueue network "
+            "interfaces and free page reporting. Revision 0 has none of these. An upgrade of "
+            "Blixard never changes the revision of a VM."
+        ),
+        example="1",
+        change=Change.REBOOT,
+        default_text="the newest revision",
+        maximum=NEWEST_REVISION,
+        since_level=HARDWARE_REVISION_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.16.0",
     ),
 )
 

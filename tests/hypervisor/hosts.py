@@ -32,6 +32,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.hardware import NEWEST_REVISION
 from tests.support.network.dhcp import lease, veth_pair
 
 LIBVIRT_URI = "qemu:///system"
@@ -197,6 +198,7 @@ class Host(ABC):
             "console_log": str(directory / "console.log"),
             "directory": str(directory),
             "revision": 1,
+            "hardware_revision": NEWEST_REVISION,
         }
         domain = Domain(**(values | changes))
         self._domains[key] = domain

@@ -79,7 +79,10 @@ def test_examples_are_valid(row: Field) -> None:
 def test_rows_are_complete(row: Field) -> None:
     assert row.help.endswith(".")
     assert row.minimum <= row.maximum
-    is_amount = row.type is FieldType.INTEGER and row.name != "autostart_order"
+    is_amount = row.type is FieldType.INTEGER and row.name not in {
+        "autostart_order",
+        "hardware_revision",
+    }
     assert bool(row.unit) == is_amount
     if row.required:
         assert row.default is None and row.change is Change.NEVER

@@ -121,6 +121,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
         variable store.
     :param cpu_model: a named model or ``host``, which replaces the CPU of `platform`; '' for none.
     :param links_down: whether all NICs are unplugged, so that the guest sends and receives nothing.
+    :param hardware_revision: see `blixard.model.hardware.TUNED_REVISION`.
     """
 
     uuid: str
@@ -154,6 +155,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     boot_order: tuple[BootDevice, ...] = DEFAULT_BOOT_ORDER
     cpu_model: str = ""
     links_down: bool = False
+    hardware_revision: int = 0
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -207,6 +207,8 @@ POOLS_LEVEL = 18
 """Feature level that adds storage pools."""
 RBD_LEVEL = 20
 """Feature level that adds RBD pools, and fencing through Ceph's blocklist."""
+HARDWARE_REVISION_LEVEL = 20
+"""Feature level from which a VM has a hardware revision."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18

@@ -87,6 +87,7 @@ def build_domain(
         drivers=drivers,
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
+        hardware_revision=spec.hardware_revision,
         links_down=bool(record.drill),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,

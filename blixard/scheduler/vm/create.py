@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.ha import HaMode
-from blixard.model.hardware import BootDevice
+from blixard.model.hardware import NEWEST_REVISION, BootDevice
 from blixard.model.placement import ANY_NODE, PlacementSpec
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
@@ -193,10 +193,18 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         nics=nics.assign_macs(state, spec.name, wanted, ()),
         disks=disks,
         boot_order=spec.boot_order if "boot_order" in desired.given else (),
+        hardware_revision=_hardware_revision(state, desired),
         pool=stored_pool_name(spec.pool),
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),
     )
+
+
+def _hardware_revision(state: ClusterState, desired: DesiredVm) -> int:
+    """Return a new VM's hardware revision. A guest that has run before keeps its hardware."""
+    if "hardware_revision" in desired.given or desired.has_saved_spec:
+        return desired.spec.hardware_revision
+    return NEWEST_REVISION if state.level >= c.HARDWARE_REVISION_LEVEL else 0
 
 
 def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:

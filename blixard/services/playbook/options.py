@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 from blixard.model.drill import DrillSchedule
 from blixard.model.forward import LOOPBACK, Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
+from blixard.model.hardware import NEWEST_REVISION
 from blixard.model.image import ImageFormat, Placing
 from blixard.model.offsite import EVERY_SECONDS_DEFAULT, OffsiteCopySpec
 from blixard.model.placement import PlacementRules
@@ -103,7 +104,7 @@ _KIND_FORMATS: Mapping[Kind, _Format] = {
 }
 _VM_DEFAULTS = {
     field.name: field.empty if field.default is None else field.default for field in FIELDS
-}
+} | {"hardware_revision": NEWEST_REVISION}
 
 
 def spec_options(spec: Struct) -> Options:

@@ -95,7 +95,7 @@ async def test_nat_nic_is_attached_to_the_targets_nat_network(pair: HostPair):
     mac = "52:54:00:bb:05:01"
     nat = Nic(mac=mac, network="nat", address=pair.target.networks.nat_subnet.replace("0/24", "9"))
     try:
-        domain = await running(pair.source, nics=(nat, Nic(mac="52:54:00:bb:05:02")))
+        domain = await running(pair.source, vcpus=2, nics=(nat, Nic(mac="52:54:00:bb:05:02")))
     except BlixardError as error:
         if "network 'nat' is not available" not in error.message:
             raise

@@ -18,7 +18,7 @@ from blixard.hypervisor.libvirt.networks.nics import renew_leases, update_nics
 from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
 from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, CacheMode, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms
+from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms, queue_count
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -52,7 +52,13 @@ def update(
             # equal the limits of the attached disks.
             lambda: update_disk_limits(running, domain.io_limits),
             lambda: update_nics(
-                connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)
+                connect,
+                running,
+                domain.nics,
+                networks,
+                owner,
+                boot_roms=has_boot_roms(domain),
+                queues=queue_count(domain),
             ),
             lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),

@@ -44,7 +44,6 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.neighbours import read_neighbours
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.hardware import NicModel
 
 LINK_DOWN_SECONDS = 1.0
 """Long enough for a busy guest to notice that a NIC's link was down."""
@@ -68,6 +67,7 @@ def update_nics(
     owner: str,
     *,
     boot_roms: bool,
+    queues: int = 1,
 ) -> None:
     """Attach, detach and reconnect a running guest's NICs until they match `nics`.
 
@@ -110,7 +110,9 @@ def update_nics(
             _set_link(running, element, "up")  # also if an earlier, failed call set the link down
     for definition in to_connect:
         if definition.mac not in attached:
-            _attach(running, definition, models[definition.mac], table, boot_rom=boot_roms)
+            model = models[definition.mac]
+            element = interface_element(definition, model, boot_rom=boot_roms, queues=queues)
+            _attach(running, element, table)
     if unreleased:
         raise BlixardError(
             Code.UNAVAILABLE,
@@ -216,10 +218,7 @@ def _needs_replacement(element: Element, new: NicDefinition, table: NetworkTable
     return (read_nic(element).kind == USER) != (new.kind == USER)
 
 
-def _attach(
-    running: Any, new: NicDefinition, model: NicModel, table: NetworkTable, *, boot_rom: bool
-) -> None:
-    element = interface_element(new, model, boot_rom=boot_rom)
+def _attach(running: Any, element: Element, table: NetworkTable) -> None:
     announce_mtu(element, table)
     assign_root_port(element, from_xml(running.XMLDesc()))
     try:
@@ -229,8 +228,8 @@ def _attach(
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the running guest has no free PCI port for interface {new.mac}: the interface is "
-            "added at the guest's next start",
+            f"the running guest has no free PCI port for interface {read_nic(element).mac}: the "
+            "interface is added at the guest's next start",
             field="nics",
         ) from error
 

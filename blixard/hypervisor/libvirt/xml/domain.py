@@ -50,6 +50,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
     dhcp_reservations,
     has_boot_roms,
     interface_element,
+    queue_count,
     read_nics,
     resolve_nic,
 )
@@ -330,7 +331,10 @@ def _add_nics(devices: Element, domain: Domain, networks: NetworkTable) -> None:
     for position, nic in enumerate(domain.nics):
         is_bootable = position == 0 and BootDevice.NETWORK in domain.boot_order
         element = interface_element(
-            resolve_nic(nic, networks), nic.model, boot_rom=is_bootable or has_boot_roms(domain)
+            resolve_nic(nic, networks),
+            nic.model,
+            boot_rom=is_bootable or has_boot_roms(domain),
+            queues=queue_count(domain),
         )
         announce_mtu(element, networks)
         if domain.links_down:

@@ -11,7 +11,7 @@ from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
-from blixard.model.hardware import DiskBus
+from blixard.model.hardware import TUNED_REVISION, DiskBus
 
 _SATA_PORTS = 6
 _SATA_DRIVES = 2
@@ -84,10 +84,11 @@ def add_features(features: Element, domain: Domain, accelerator: Accelerator) ->
 
 
 def add_topology(cpu: Element, domain: Domain) -> None:
-    """Present a Windows guest's vCPUs as cores of one socket.
+    """Present the vCPUs as cores of one socket. By default, each vCPU is a socket.
 
-    Desktop editions of Windows use at most two sockets, and would ignore the other vCPUs.
+    The guest's scheduler then knows that the vCPUs share a cache. A Windows guest has one socket in
+    every hardware revision, because desktop editions use at most two sockets.
     """
-    if domain.hyperv:
+    if domain.hyperv or domain.hardware_revision >= TUNED_REVISION:
         cores = str(domain.max_vcpus or domain.vcpus)
         SubElement(cpu, "topology", sockets="1", cores=cores, threads="1")

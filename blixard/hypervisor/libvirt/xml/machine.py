@@ -10,6 +10,7 @@ from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.host.check import nvram_path
+from blixard.model.hardware import TUNED_REVISION
 from blixard.model.vm import Firmware, Graphics
 
 
@@ -98,11 +99,14 @@ def add_balloon(devices: Element, domain: Domain) -> None:
     """Add the memory balloon.
 
     With autodeflate, a guest that runs out of memory takes memory back from the balloon before it
-    kills processes.
+    kills processes. With free page reporting, the host takes back the memory that the guest has
+    freed, and a live migration sends those pages as zero pages.
     """
     balloon = SubElement(devices, "memballoon", model="virtio")
     if domain.max_memory_mib:
         balloon.set("autodeflate", "on")
+    if domain.hardware_revision >= TUNED_REVISION:
+        balloon.set("freePageReporting", "on")
 
 
 def _add_text(parent: Element, tag: str, number: int, **attributes: str) -> Element:

@@ -13,9 +13,11 @@ import msgspec
 from blixard.hypervisor.contract.backend import Domain, Nic
 from blixard.hypervisor.libvirt.xml.network import cluster_network_name
 from blixard.hypervisor.networks.table import NAT_NETWORK, USER_NETWORK, NetworkTable
-from blixard.model.hardware import NicModel
+from blixard.model.hardware import TUNED_REVISION, NicModel
 
 USER, NETWORK, BRIDGE = "user", "network", "bridge"
+QUEUES_MAX = 8
+"""Each queue of a NIC costs the host a file descriptor, and with vhost-net also a thread."""
 
 
 class NicDefinition(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,15 +60,26 @@ def has_boot_roms(domain: Domain) -> bool:
     return domain.platform is None or domain.platform.nic_boot_roms
 
 
+def queue_count(domain: Domain) -> int:
+    """Return the number of queues for each of the domain's NICs that supports multiqueue."""
+    return min(domain.vcpus, QUEUES_MAX) if domain.hardware_revision >= TUNED_REVISION else 1
+
+
 def interface_element(
-    nic: NicDefinition, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True
+    nic: NicDefinition, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True, queues: int = 1
 ) -> Element:
-    """Return the ``<interface>`` element of a NIC."""
+    """Return the ``<interface>`` element of a NIC.
+
+    :param queues: applies only to a virtio NIC with a tap device.
+    """
     element = Element("interface", type=nic.kind)
     SubElement(element, "mac", address=nic.mac)
     if nic.source:
         SubElement(element, "source", {nic.kind: nic.source})
     SubElement(element, "model", type=model.value)
+    if queues > 1 and model is NicModel.VIRTIO and nic.kind != USER:
+        # The driver has no name, so that libvirt uses vhost-net only on a host that has it.
+        SubElement(element, "driver", queues=str(queues))
     if not boot_rom:
         SubElement(element, "rom", enabled="no")
     return element

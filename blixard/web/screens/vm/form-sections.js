@@ -25,6 +25,10 @@ import { formatPairs, parseList } from "./form-request.js";
  */
 
 const BUILT_IN_NETWORKS = ["user", "nat"];
+const HARDWARE_REVISIONS = [
+  { value: "1", label: "1: one socket, multiqueue interfaces, free page reporting" },
+  { value: "0", label: "0: the hardware of version 0.15 and earlier" },
+];
 
 /**
  * Returns the properties that connect a field to the draft.
@@ -225,10 +229,18 @@ export function PlacementSection(props) {
 
 /** @param {SectionProps} props */
 export function HardwareSection(props) {
+  const revision = bind(props, "hardware_revision", 0);
   return html`
     <${Card} title="Hardware and start">
       <div class="stack">
         ${plainRows(props, "hardware")}
+        <${SelectField}
+          label="Hardware revision"
+          options=${props.isNew ? [{ value: "", label: "Newest" }, ...HARDWARE_REVISIONS] : HARDWARE_REVISIONS}
+          name=${revision.name}
+          value=${String(props.isNew ? (props.draft.hardware_revision ?? "") : revision.value)}
+          onChange=${(/** @type {string} */ value) => revision.onChange(value ? Number(value) : undefined)}
+        />
         ${plainRows(props, "start", "ha", "replication")}
         ${props.children}
       </div>

@@ -131,6 +131,7 @@ function Hardware({ vm: { spec, status, image } }) {
   const items = [
     ["vCPUs", amount(vcpus, status.vcpus, max_vcpus, String)],
     spec.cpu_model && ["CPU model", spec.cpu_model],
+    ["Hardware revision", String(spec.hardware_revision ?? 0)],
     ["Memory", amount(memory_mib, status.memory_mib, max_memory_mib, mib)],
     ["Root disk", html`${mib(disk_mib)} <span class="muted">${`on ${choice("disk_bus")}${origin}`}</span>`],
     status.pool && ["Storage pool", status.pool],
