@@ -581,7 +581,15 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      quiesce_replicas: &id054
+      hardware_revision: &id054
+        description:
+          - Revision of the virtual hardware. Revision 1 has one CPU socket, multiqueue network interfaces
+            and free page reporting. Revision 0 has none of these. An upgrade of Blixard never changes
+            the revision of a VM. Changes take effect at the next start.
+          - The default for a new VM is the newest revision.
+        type: int
+        version_added: 0.16.0
+      quiesce_replicas: &id055
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -592,7 +600,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id055
+      quiesce_backups: &id056
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -602,7 +610,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id056
+      ha: &id057
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -616,7 +624,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id057
+      max_loss: &id058
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -625,7 +633,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id058
+      on_crash: &id059
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -635,7 +643,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id059
+      autostart: &id060
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -645,13 +653,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id060
+      autostart_order: &id061
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id061
+      autostart_delay: &id062
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -711,12 +719,13 @@ options:
       smbios_serial: *id051
       secure_boot_2023: *id052
       boot_order: *id053
-      quiesce_replicas: *id054
-      quiesce_backups: *id055
-      ha: *id056
-      max_loss: *id057
-      on_crash: *id058
-      autostart: *id059
-      autostart_order: *id060
-      autostart_delay: *id061
+      hardware_revision: *id054
+      quiesce_replicas: *id055
+      quiesce_backups: *id056
+      ha: *id057
+      max_loss: *id058
+      on_crash: *id059
+      autostart: *id060
+      autostart_order: *id061
+      autostart_delay: *id062
 """

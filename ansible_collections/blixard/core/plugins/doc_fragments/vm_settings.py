@@ -308,6 +308,14 @@ options:
     type: list
     elements: str
     version_added: 0.14.0
+  hardware_revision:
+    description:
+      - Revision of the virtual hardware. Revision 1 has one CPU socket, multiqueue network interfaces
+        and free page reporting. Revision 0 has none of these. An upgrade of Blixard never changes the
+        revision of a VM. Changes take effect at the next start.
+      - The default for a new VM is the newest revision.
+    type: int
+    version_added: 0.16.0
   quiesce_replicas:
     description:
       - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if the

@@ -55,6 +55,7 @@ SPEC_FIELDS = {
     'deletion_protection': 'deletion_protection',
     'boot_order': 'boot_order',
     'cpu_model': 'cpu_model',
+    'hardware_revision': 'hardware_revision',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
