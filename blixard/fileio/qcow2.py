@@ -66,6 +66,11 @@ class Qcow2Header(msgspec.Struct, frozen=True):
         return bool(self.incompatible_features & EXTENDED_L2)
 
     @property
+    def l2_entry_bytes(self) -> int:
+        """The size of an L2 entry, which describes one cluster."""
+        return 16 if self.extended_l2 else 8
+
+    @property
     def is_marked_corrupt(self) -> bool:
         """Whether the corrupt flag is set, which makes QEMU refuse writes."""
         return bool(self.incompatible_features & CORRUPT)

@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.forward import Forward
 from blixard.model.ha import HaMode, OnCrash, VmHa
-from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import TUNED_REVISION, DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.pending_change import PendingChange
 from blixard.model.placement import PlacementSpec
@@ -227,6 +227,14 @@ class VmSpec(Value, frozen=True):
     def allowed_loss_seconds(self) -> int:
         """The replication lag up to which the VM fails over automatically."""
         return self.max_loss_seconds or self.protect.late_after_seconds
+
+    @property
+    def has_subclusters(self) -> bool:
+        """Whether a new file for the root disk gets qcow2 subclusters.
+
+        Nodes below feature level 20 mishandle such files, and never run a VM of this revision.
+        """
+        return bool(self.image) and self.hardware_revision >= TUNED_REVISION
 
     @property
     def most_vcpus(self) -> int:

@@ -185,6 +185,7 @@ class Host(ABC):
                 base_path=str(self.bases[obeys_shutdown]),
                 base_format="raw",
                 size_bytes=2 * BASE_BYTES,
+                has_subclusters=True,
             ),
             "seed": Seed(
                 path=str(directory / "seed.iso"),

@@ -43,7 +43,7 @@ class Qcow2Reader:
 
     def _read_cluster(self, number: int) -> bytes:
         header, size = self._header, self._cluster_bytes
-        entry_bytes = 16 if header.extended_l2 else 8
+        entry_bytes = header.l2_entry_bytes
         l1_index, l2_index = divmod(number, size // entry_bytes)
         l2_table = self._number_at(header.l1_offset + 8 * l1_index) & _OFFSET_MASK
         if not l2_table:

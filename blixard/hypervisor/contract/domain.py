@@ -37,6 +37,8 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
     :param is_streamed: `base_path` need not exist yet, because the guest reads the base image over
         NBD; see `blixard.hypervisor.contract.streaming`.
+    :param has_subclusters: whether a new qcow2 file gets subclusters. An existing file keeps its
+        format.
     """
 
     path: str
@@ -45,6 +47,7 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int
     must_exist: bool = False
     is_streamed: bool = False
+    has_subclusters: bool = False
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from blixard.hypervisor.disks.qemu_img import (
     exit_error,
     json_filename,
     lend_to_sandbox,
+    open_read_only,
     qcow2_without_backing,
 )
 from blixard.hypervisor.host.files import file_errors, fsync_path
@@ -39,17 +40,23 @@ _TIMEOUT_SECONDS = 86_400  # a generous limit, because the duration grows with t
 async def commit(changes: Path, disk: Path) -> None:
     """Durably write the blocks of `changes` to `disk`. Idempotent.
 
-    The bitmaps of `disk` record the writes. The base image of `disk` is not opened. QEMU would need
-    it only to fill a partly written cluster, and `changes` has the same cluster size as `disk`, so
-    only complete clusters are written.
+    The bitmaps of `disk` record the writes. QEMU copies complete clusters. If `changes` has
+    subclusters, it may hold only a part of a cluster, and QEMU reads the rest from `disk` and from
+    its base image. Otherwise the base image is not needed.
     """
     async with AsyncExitStack() as stack:
         top, base = [
             await stack.enter_async_context(lend_to_sandbox(path, image_sandbox()))
             for path in (changes, disk)
         ]
-        chain = block_node(top, "qcow2", block_node(base, "qcow2"))
-        await _run(disk, ("commit", "-q", "-d", json_filename(chain)), top, base)
+        fds, image = [top, base], None
+        new, old = [await asyncio.to_thread(read_header, path) for path in (changes, disk)]
+        if new and old and new.extended_l2 and old.backing_path:
+            with file_errors(f"opening the base image of {disk}"):
+                fds.append(await stack.enter_async_context(open_read_only(old.backing_path)))
+            image = block_node(fds[-1], old.backing_format)
+        chain = block_node(top, "qcow2", block_node(base, "qcow2", image))
+        await _run(disk, ("commit", "-q", "-d", json_filename(chain)), *fds)
 
 
 async def copy_bitmaps(source: Path, destination: Path) -> None:

@@ -38,9 +38,18 @@ async def ensure_overlay(overlay: Overlay) -> bool:
 
 async def create_overlay(overlay: Overlay, size_bytes: int) -> None:
     """Create an empty overlay, replacing any existing file. Raises like `ensure_overlay`."""
+    await create_qcow2_atomically(Path(overlay.path), size_bytes, *creation_options(overlay))
+
+
+def creation_options(overlay: Overlay) -> tuple[str, ...]:
+    """Return the arguments of ``qemu-img create`` for an overlay.
+
+    With subclusters, the first write to a cluster need not copy the cluster's rest from the base.
+    Clusters keep their 64 KiB, which is the unit of dirty bitmaps and of block copies.
+    """
     # -u: do not open the base, because it is untrusted.
     base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
-    await create_qcow2_atomically(Path(overlay.path), size_bytes, *base)
+    return (*base, "-o", "extended_l2=on") if overlay.has_subclusters else base
 
 
 def inspect_overlay(overlay: Overlay) -> bool:

@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from blixard.aiokit.blocking import closing_in_thread, in_thread
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, file_errors, partial_path
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.security.sandbox import Limits, Sandbox, fd_path, image_sandbox
@@ -133,6 +134,14 @@ async def lend_to_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
             yield fd
         finally:
             await in_thread(lambda: _restore_owner(fd, before, sandbox))
+
+
+@asynccontextmanager
+async def open_read_only(path: str) -> AsyncIterator[int]:
+    """Open a base image for the duration of the context."""
+    fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
+    with closing_fd(fd):
+        yield fd
 
 
 def _lend(fd: int, sandbox: Sandbox) -> None:

@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
-from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.disks.flatten import POLL_SECONDS
-from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.disks.overlay import creation_options, read_header
 from blixard.hypervisor.disks.qemu_img import (
     METADATA_BYTES,
     QEMU_IMG,
@@ -26,6 +24,7 @@ from blixard.hypervisor.disks.qemu_img import (
     exit_error,
     json_filename,
     lend_to_sandbox,
+    open_read_only,
     rebase_qcow2,
 )
 from blixard.hypervisor.host.files import commit_partial, partial_path
@@ -57,7 +56,7 @@ async def extract(
         arguments = ["convert", "-q", "-n", "-O", "qcow2"]
         fds, base = [source_fd, target_fd], None
         if overlay is not None:
-            fds.append(await stack.enter_async_context(_open_read_only(overlay.base_path)))
+            fds.append(await stack.enter_async_context(open_read_only(overlay.base_path)))
             base = block_node(fds[-1], overlay.base_format)
             arguments += ["-B", fd_path(fds[-1]), "-F", overlay.base_format]
         if snapshot:
@@ -78,7 +77,7 @@ async def create_thin_overlay(copy: Path, overlay: Overlay, on_progress: Progres
     target = Path(overlay.path)
     async with AsyncExitStack() as stack:
         size, source_fd, target_fd = await _open_files(stack, copy, target, overlay)
-        base = await stack.enter_async_context(_open_read_only(overlay.base_path))
+        base = await stack.enter_async_context(open_read_only(overlay.base_path))
         # The new, empty overlay is opened with `copy` as its backing file, and so has the same
         # content. A safe rebase onto the base image preserves that content by writing the
         # differences into the overlay.
@@ -98,7 +97,7 @@ async def _open_files(
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
         raise BlixardError(Code.CONFLICT, f"{copy} was removed while a disk was being copied")
-    base = () if overlay is None else ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
+    base = () if overlay is None else creation_options(overlay)
     await create_qcow2(partial_path(target), header.size_bytes, *base)
     source_fd = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
     target_fd = await stack.enter_async_context(
@@ -110,13 +109,6 @@ async def _open_files(
 def _finish(copy: Path, target: Path) -> None:
     copy.unlink()
     commit_partial(target)
-
-
-@asynccontextmanager
-async def _open_read_only(path: str) -> AsyncIterator[int]:
-    fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
-    with closing_fd(fd):
-        yield fd
 
 
 async def _run(

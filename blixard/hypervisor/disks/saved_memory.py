@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from blixard.fileio.qcow2 import MAGIC, V2_HEADER_BYTES, decode_fields
+from blixard.fileio.qcow2 import HEADER_READ_BYTES, MAGIC, V2_HEADER_BYTES, decode_fields
 from blixard.hypervisor.host.files import translate_os_error
 from blixard.model.errors import BlixardError, Code
 
@@ -62,7 +62,7 @@ def check_erased(path: Path) -> None:
 
 def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
     """Yield (offset, length) of each non-zero cluster, relative to the saved memory's start."""
-    data = os.pread(fd, V2_HEADER_BYTES, 0)
+    data = os.pread(fd, HEADER_READ_BYTES, 0)
     if len(data) < V2_HEADER_BYTES:
         raise EOFError
     header = decode_fields(data)
@@ -70,7 +70,7 @@ def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
     if header.magic != MAGIC or cluster_bits > _MAX_CLUSTER_BITS or l1_entries > _MAX_L1:
         return  # QEMU rejects such an image with its own error
     cluster_bytes = 1 << cluster_bits
-    table_span = cluster_bytes * (cluster_bytes // _ENTRY.size)
+    table_span = cluster_bytes * (cluster_bytes // header.l2_entry_bytes)
     first = -(-header.size_bytes // table_span)  # the saved memory starts with the next L2 table
     zeros = bytes(cluster_bytes)
     tables = _read_table(fd, header.l1_offset + first * _ENTRY.size, max(0, l1_entries - first))
@@ -78,7 +78,8 @@ def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
         if not table & _OFFSET_MASK:
             continue
         entries = _read_table(fd, table & _OFFSET_MASK, cluster_bytes // _ENTRY.size)
-        for index, entry in enumerate(entries):
+        # With subclusters, a bitmap follows each entry. The whole cluster is erased regardless.
+        for index, entry in enumerate(entries[:: header.l2_entry_bytes // _ENTRY.size]):
             file_offset = 0 if entry & _READS_AS_ZERO else entry & _OFFSET_MASK
             if file_offset and not zeros.startswith(os.pread(fd, cluster_bytes, file_offset)):
                 yield table_index * table_span + index * cluster_bytes, cluster_bytes

@@ -82,7 +82,7 @@ def check_contained(header: Qcow2Header, size: int) -> None:
     :raises BlixardError: INVALID_ARGUMENT, field ``source``.
     """
     cluster = 1 << header.cluster_bits
-    entries_per_l2 = cluster // (16 if header.extended_l2 else 8)
+    entries_per_l2 = cluster // header.l2_entry_bytes
     l1_needed = -(-header.size_bytes // (cluster * entries_per_l2))
     l1_bytes = header.l1_entries * 8
     refcount_bytes = header.refcount_table_clusters * cluster

@@ -104,6 +104,7 @@ def build_overlay(record: VmRecord, files: VmFiles, image: Path) -> Overlay:
         base_path=str(image),
         base_format=record.image_format.value,
         size_bytes=record.disk_bytes,
+        has_subclusters=record.spec.has_subclusters,
     )
 
 

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents
@@ -146,7 +147,8 @@ class RestoreWriter:
         disk = await _run_file_io(
             partial(staging.add_root_disk, self._paths.disk_layout(root_pool))
         )
-        await self._write_disk(disk, body.root, self._overlay(disk))
+        overlay = replace(self._overlay(disk), has_subclusters=spec.has_subclusters)
+        await self._write_disk(disk, body.root, overlay)
         for uuid, volume, pool in zip(volumes, body.volumes, pools, strict=True):
             await self.write_volume(staging, uuid, volume.content, pool)
         variables, tpm = [

@@ -10,13 +10,15 @@ from pathlib import Path
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.checkpoint_names import chain_of, check_range
-from blixard.hypervisor.disks.nbd import READS_AS_ZERO, NbdClient
+from blixard.hypervisor.disks.nbd import READS_AS_ZERO, BlockStatus, NbdClient
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.model.errors import BlixardError
 
 _ZERO_CHECK_BYTES_MIN = 1 << 20
 """Shorter extents are not checked for zeros, because reading them is about as fast."""
+_WINDOW_BYTES = 1 << 30
+"""The range whose status is in memory at once. With subclusters, a block can have 32 runs."""
 STAMP_FILE = "read-only.json"
 
 
@@ -59,16 +61,13 @@ class NbdReader:
             entire_disk = [Extent(0, size)]
             selected = extents.subtract(entire_disk, await self._zero_extents(entire_disk))
         elif self._status_connection is not None:
-            runs = await self._status_connection.block_status(0, size)
+            selected = []
+            for offset in range(0, size, _WINDOW_BYTES):
+                runs = await self._status_connection.block_status(
+                    offset, min(_WINDOW_BYTES, size - offset)
+                )
+                selected += await self._marked_extents(runs)
             await self._status_connection.close()
-            # `flags == 1` selects the wanted blocks in both NBD metadata contexts. For a dirty
-            # bitmap, 1 means dirty. For the allocation depth, 1 means that the block is in the top
-            # file and not in a backing file.
-            marked = extents.merge(
-                Extent(offset, count) for offset, count, flags in runs if flags == 1
-            )
-            long_extents = (extent for extent in marked if extent.length >= _ZERO_CHECK_BYTES_MIN)
-            selected = extents.union(marked, await self._zero_extents(long_extents))
         else:
             selected = []
         self.extents = extents.align_to_blocks(selected, size)
@@ -82,6 +81,15 @@ class NbdReader:
         except BlixardError:
             self._hold.check()  # prefer the clearer error for an ended session
             raise
+
+    async def _marked_extents(self, runs: Iterable[BlockStatus]) -> list[Extent]:
+        # `flags == 1` selects the wanted blocks in both NBD metadata contexts. For a dirty bitmap,
+        # 1 means dirty. For the allocation depth, 1 means that the block is in the top file and not
+        # in a backing file.
+        marked = extents.merge(Extent(offset, count) for offset, count, flags in runs if flags == 1)
+        long_extents = (extent for extent in marked if extent.length >= _ZERO_CHECK_BYTES_MIN)
+        selected = extents.union(marked, await self._zero_extents(long_extents))
+        return extents.align_to_blocks(selected, self.size_bytes)
 
     async def _zero_extents(self, parts: Iterable[Extent]) -> list[Extent]:
         """Return the ranges within `parts` that read as zeros.

@@ -17,6 +17,7 @@ from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain import lifecycle, rbd_disks
+from blixard.hypervisor.libvirt.domain.disk_tuning import size_metadata_caches
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
@@ -94,6 +95,7 @@ def start(
     if is_rbd(move.target) or not root_disk.has_base(disk):
         flags, overlay = flags & ~libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW, None
     copy = from_xml(root_disk.copy_target_xml(move.target, overlay))
+    size_metadata_caches(copy)
     rbd_disks.prepare(connect, copy, find_connection)
     domain.blockCopy(target(disk), to_xml(copy), None, flags)
 

@@ -19,6 +19,7 @@ from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.domain import rbd_disks
+from blixard.hypervisor.libvirt.domain.disk_tuning import tune_disk
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
@@ -132,6 +133,7 @@ def _attach(
         )
     element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
+    tune_disk(element)
     add_disk_limits(element, limits)
     rbd_disks.prepare(running.connect(), element, find_connection)
     try:

@@ -22,6 +22,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
 )
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy
 from blixard.hypervisor.libvirt.domain import rbd_disks
+from blixard.hypervisor.libvirt.domain.disk_tuning import tune_for_boot
 from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
 from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
@@ -34,7 +35,7 @@ from blixard.hypervisor.libvirt.domain.lookup import (
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.secure_boot import prepare_variables
-from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu, update_io_mode
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
@@ -127,9 +128,9 @@ def start(
         check_volumes(domain)
         if not (domain.isActive() or is_saved(domain)):
             prepare_variables(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
+        tune_for_boot(connect, domain)
         if shared := list(filter(is_shared, _disk_paths(domain))):
             give_to_qemu(connect, paths=shared)
-            update_io_mode(connect, domain)
             rbd_disks.prepare_start(connect, domain, find_connection)
         with translate_firmware_errors():
             _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))

@@ -1,4 +1,4 @@
-"""Handles the ownership and the I/O mode of disks in shared pools. Every function blocks.
+"""Handles the ownership of disks in shared pools. Every function blocks.
 
 A shared pool is a storage pool that several hosts have mounted, for example over NFS.
 
@@ -16,13 +16,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-import libvirt
-
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import is_shared_file
-from blixard.hypervisor.libvirt.xml.disks import set_io_mode
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
-from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 
@@ -47,14 +43,6 @@ def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
             with file_errors("handing a disk to QEMU"):
                 if Path(path).stat().st_uid != uid:
                     os.chown(path, uid, gid)
-
-
-def update_io_mode(connect: Any, domain: Any) -> None:
-    """Select native AIO in a definition that version 0.13.0 wrote, or that a revert restored."""
-    root = from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE))
-    changes = [set_io_mode(disk) for disk in root.iterfind("devices/disk")]
-    if any(changes):
-        connect.defineXML(to_xml(root))
 
 
 def check_owner(connect: Any, /, *, paths: Iterable[str]) -> None:

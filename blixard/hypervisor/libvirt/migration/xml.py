@@ -92,6 +92,8 @@ def remove_overlays(root: Element) -> bool:
             disk.remove(source)
             disk.remove(below)
             disk.extend(part for part in below if part.tag in {"source", "backingStore"})
+            for driver in disk.iterfind("driver"):
+                driver[:] = below.findall("format/metadata_cache")
             found = True
     return found
 

@@ -90,23 +90,29 @@ def source_element(path: str) -> Element:
     return source
 
 
-def set_io_mode(disk: Element) -> bool:
-    """Select native AIO for a disk in a shared pool. Return whether the element has changed.
+def set_io_mode(disk: Element) -> None:
+    """Select native AIO for a file that QEMU opens with O_DIRECT.
 
-    With native AIO, a killed QEMU keeps its image lock until its writes have ended, so an NFS 4
-    client discards those writes if the lock is lost. With QEMU's default, a thread pool, the client
-    sends them even after another host has taken the image over.
+    Native AIO is faster than QEMU's default, a thread pool, and a shared pool depends on it: a
+    killed QEMU keeps its image lock until its writes have ended, so an NFS 4 client discards those
+    writes if the lock is lost. With the thread pool, the client sends them even after another host
+    has taken the image over.
     """
     driver, source = disk.find("driver"), disk.find("source")
     if driver is None or source is None:
-        return False
-    before = driver.get("io")
+        return
     if driver.get("cache") != "none":
-        if before == "native":  # QEMU refuses native AIO without O_DIRECT.
+        if driver.get("io") == "native":  # QEMU refuses native AIO without O_DIRECT.
             del driver.attrib["io"]
-    elif is_shared(source.get("file", "")):
+    elif source.get("file"):
         driver.set("io", "native")
-    return driver.get("io") != before
+
+
+def use_thread_pool(disk: Element) -> None:
+    """Give up native AIO, unless the disk is in a shared pool, which depends on it."""
+    driver, source = disk.find("driver"), disk.find("source")
+    if driver is not None and source is not None and not is_shared(source_path(source)):
+        driver.attrib.pop("io", None)
 
 
 def disk_paths(root: Element) -> list[str]:

@@ -28,7 +28,7 @@
   </pm>
   <devices>
     <disk type="file" device="disk">
-      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" />
+      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" io="native" />
       <source file="/var/lib/blixard/domains/6f1c2a34-9b0e-4d57-8a21-3c4d5e6f7081/root.qcow2" />
       <backingStore type="file">
         <format type="qcow2" />
@@ -47,7 +47,7 @@
       <readonly />
     </disk>
     <disk type="file" device="disk">
-      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" />
+      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" io="native" />
       <source file="/var/lib/blixard/volumes/1.qcow2" />
       <backingStore />
       <target dev="vdc" bus="virtio" />
@@ -55,7 +55,7 @@
       <alias name="ua-volume-data" />
     </disk>
     <disk type="file" device="disk">
-      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" />
+      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" io="native" />
       <source file="/var/lib/blixard/volumes/2.qcow2" />
       <backingStore />
       <target dev="vdd" bus="virtio" />

@@ -36,7 +36,7 @@
   </pm>
   <devices>
     <disk type="file" device="disk">
-      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" />
+      <driver name="qemu" type="qcow2" cache="none" error_policy="stop" discard="unmap" io="native" />
       <source file="/var/lib/blixard/domains/6f1c2a34-9b0e-4d57-8a21-3c4d5e6f7081/root.qcow2" />
       <backingStore type="file">
         <format type="qcow2" />

@@ -163,19 +163,19 @@ def test_security_labels_of_the_source_are_removed(model: str):
     )
 
 
-def test_a_guest_gets_native_aio_for_its_shared_disks_on_the_target() -> None:
+def test_a_guest_gets_native_aio_for_its_disks_on_the_target() -> None:
     disks = (Disk(name="data", path=f"/mnt/nas/blixard-shared-{'0' * 16}/volumes/data.qcow2"),)
     domain = example_domain(disks=disks)
-    assert source_xml(domain).count(' io="native"') == 1
+    assert source_xml(domain).count(' io="native"') == 2
     layout = replace(layout_of(replace(on_target(domain), disks=disks)), direct_io=True)
     with_threads = source_xml(domain).replace(' io="native"', "")
-    assert relocate_domain(with_threads, layout).count(' io="native"') == 1
+    assert relocate_domain(with_threads, layout).count(' io="native"') == 2
 
 
-def test_a_disk_that_has_left_a_shared_pool_drops_native_aio_together_with_direct_io() -> None:
+def test_a_disk_drops_native_aio_together_with_direct_io() -> None:
     domain = full_domain()
-    moved = source_xml(domain).replace('cache="none"', 'cache="none" io="native"')
-    assert "native" not in relocate_domain(moved, layout_of(on_target(domain)))
+    assert "native" in source_xml(domain)
+    assert "native" not in relocate_domain(source_xml(domain), layout_of(on_target(domain)))
 
 
 def test_a_guest_that_lacks_a_volume_is_not_live_migrated():
