@@ -1046,8 +1046,8 @@ FIELDS: tuple[Field, ...] = (
         name="hardware_revision",
         type=FieldType.INTEGER,
         help=(
-            "Revision of the virtual hardware. Revision 1 has one CPU socket, multiqueue network "
-            "interfaces and free page reporting. Revision 0 has none of these. An upgrade of "
+            "Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free "
+            "page reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of "
             "Blixard never changes the revision of a VM."
         ),
         example="1",

@@ -7,12 +7,15 @@ address explicitly.
 
 from __future__ import annotations
 
+import re
 from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
+from blixard.hypervisor.libvirt.xml.cpu import machine_type
 from blixard.model.hardware import TUNED_REVISION, DiskBus
 
+_MACHINE_VERSION = re.compile(r"^pc-q35-(\d+)\.")
 _SATA_PORTS = 6
 _SATA_DRIVES = 2
 """The first SATA ports are reserved for the CD-ROM drives."""
@@ -89,6 +92,18 @@ def add_topology(cpu: Element, domain: Domain) -> None:
     The guest's scheduler then knows that the vCPUs share a cache. A Windows guest has one socket in
     every hardware revision, because desktop editions use at most two sockets.
     """
-    if domain.hyperv or domain.hardware_revision >= TUNED_REVISION:
+    is_tuned = domain.hardware_revision >= TUNED_REVISION and _migrates_with_cores(cpu, domain)
+    if domain.hyperv or is_tuned:
         cores = str(domain.max_vcpus or domain.vcpus)
         SubElement(cpu, "topology", sockets="1", cores=cores, threads="1")
+
+
+def _migrates_with_cores(cpu: Element, domain: Domain) -> bool:
+    """Return whether the guest can still migrate if its socket has several cores.
+
+    QEMU reports the CPU features ``ht`` and ``cmp_legacy`` for such a socket only from version 10,
+    and libvirt refuses to migrate a named CPU model if the two hosts report different features. The
+    machine type must therefore rule out older versions.
+    """
+    version = _MACHINE_VERSION.search(machine_type(domain))
+    return cpu.find("model") is None or (version is not None and int(version[1]) >= 10)

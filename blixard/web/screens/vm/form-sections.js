@@ -26,7 +26,7 @@ import { formatPairs, parseList } from "./form-request.js";
 
 const BUILT_IN_NETWORKS = ["user", "nat"];
 const HARDWARE_REVISIONS = [
-  { value: "1", label: "1: one socket, multiqueue interfaces, free page reporting" },
+  { value: "1", label: "1: multiqueue interfaces and free page reporting" },
   { value: "0", label: "0: the hardware of versions before 0.16.0" },
 ];
 
