@@ -26,7 +26,7 @@ from blixard.model.vm_fields import SETTINGS, Kind
 
 _SETTINGS_WITH_OWN_ROW = {
     *("description", "image", "image_streaming", "pool", "disk_mib", "cdrom", "security_groups"),
-    *("vcpus", "max_vcpus", "memory_mib", "max_memory_mib", "hostname"),
+    *("vcpus", "max_vcpus", "memory_mib", "max_memory_mib", "hostname", "hardware_revision"),
     *("autostart", "autostart_order", "autostart_delay_seconds"),
     *ha.FIELDS,
     *io_limits.FIELDS,
@@ -82,6 +82,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("image", vm.image or spec.image),
             ("image sha256", vm.image_sha256),
             ("machine", status.machine),
+            ("hardware", f"revision {spec.hardware_revision}" if spec.hardware_revision else ""),
             ("platform", f"{vm.platform} (CPU baseline)" if vm.platform else ""),
             ("addresses", ", ".join(status.addresses)),
             ("guest agent", "connected" if status.agent_connected else ""),
