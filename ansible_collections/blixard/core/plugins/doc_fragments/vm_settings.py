@@ -310,9 +310,9 @@ options:
     version_added: 0.14.0
   hardware_revision:
     description:
-      - Revision of the virtual hardware. Revision 1 has one CPU socket, multiqueue network interfaces
-        and free page reporting. Revision 0 has none of these. An upgrade of Blixard never changes the
-        revision of a VM. Changes take effect at the next start.
+      - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page reporting
+        and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never changes the revision
+        of a VM. Changes take effect at the next start.
       - The default for a new VM is the newest revision.
     type: int
     version_added: 0.16.0
