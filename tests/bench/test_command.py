@@ -127,6 +127,7 @@ NEEDS = {
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")
     ],
+    "guest_io": [pytest.mark.libvirt],
     "rbd": [pytest.mark.libvirt],
     "start": [pytest.mark.libvirt],
     "ui": [pytest.mark.libvirt],
