@@ -37,6 +37,8 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
     :param is_streamed: `base_path` need not exist yet, because the guest reads the base image over
         NBD; see `blixard.hypervisor.contract.streaming`.
+    :param has_subclusters: whether a new qcow2 file gets subclusters. An existing file keeps its
+        format.
     """
 
     path: str
@@ -45,6 +47,7 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int
     must_exist: bool = False
     is_streamed: bool = False
+    has_subclusters: bool = False
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,6 +124,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
         variable store.
     :param cpu_model: a named model or ``host``, which replaces the CPU of `platform`; '' for none.
     :param links_down: whether all NICs are unplugged, so that the guest sends and receives nothing.
+    :param hardware_revision: see `blixard.model.hardware.TUNED_REVISION`.
     """
 
     uuid: str
@@ -154,6 +158,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     boot_order: tuple[BootDevice, ...] = DEFAULT_BOOT_ORDER
     cpu_model: str = ""
     links_down: bool = False
+    hardware_revision: int = 0
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -87,6 +87,7 @@ def build_domain(
         drivers=drivers,
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
+        hardware_revision=spec.hardware_revision,
         links_down=bool(record.drill),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
@@ -103,6 +104,7 @@ def build_overlay(record: VmRecord, files: VmFiles, image: Path) -> Overlay:
         base_path=str(image),
         base_format=record.image_format.value,
         size_bytes=record.disk_bytes,
+        has_subclusters=record.spec.has_subclusters,
     )
 
 
