@@ -53,8 +53,11 @@ class DiskCopy:
         """The number of bytes still to read."""
         return sum(data.bit_count() for data, _ in self._dirty.values()) * BLOCK_BYTES
 
-    def add_changes(self, reader: DiskReader) -> None:
-        """Add the blocks that `reader` reports as changed to the dirty blocks."""
+    def add_changes(self, reader: DiskReader, base_bytes: int) -> None:
+        """Add the blocks that `reader` reports as changed to the dirty blocks.
+
+        :param base_bytes: the virtual size of the disk's base image, or any larger number.
+        """
         old, size = self._size_bytes, reader.size_bytes
         self._size_bytes = size
         if not reader.incremental or old is None or old > size:
@@ -66,7 +69,12 @@ class DiskCopy:
         elif old < size and old % BLOCK_BYTES:  # the last block has grown
             self._mark_dirty(Extent(old - old % BLOCK_BYTES, 1))
         for extent in reader.extents:
-            self._mark_dirty(extent)
+            if reader.incremental or not extent.zero:
+                self._mark_dirty(extent)
+            elif extent.offset < base_bytes:
+                # Beyond the base image, a block that a full backup omits reads as zeros anyway.
+                length = min(extent.length, base_bytes - extent.offset)
+                self._mark_dirty(extent._replace(length=length))
 
     async def copy_dirty(
         self,

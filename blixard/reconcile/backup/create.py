@@ -340,8 +340,10 @@ class _BackupJob:
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in volume_readers}
         readers = {_ROOT_DISK: export.root} | {uuid: volume_readers[uuid] for uuid in volumes}
         self._disks = {key: self._disks.get(key) or DiskCopy(None) for key in readers}
+        image = state.image_by_content(vm.image_sha256) if vm.image else EMPTY_BASE
         for key, reader in readers.items():
-            self._disks[key].add_changes(reader)
+            base_bytes = reader.size_bytes if image is None else image.virtual_size_bytes
+            self._disks[key].add_changes(reader, base_bytes)
             await asyncio.sleep(0)
         self._base_checkpoint = export.checkpoint
         self._total_bytes = self._read_bytes + self._dirty_bytes()
