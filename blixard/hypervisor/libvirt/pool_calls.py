@@ -96,6 +96,10 @@ class PoolCalls:
         if not (is_rbd(move.source) or is_rbd(move.target)):
             return await _create_target_file(move, on_progress)
         size_bytes = await storage.prepare_move(move)
+        if is_rbd(move.source):
+            # A QEMU that was built for Ceph 16, as in Debian 12, takes all of a clone for data. The
+            # copy would then allocate the disk's whole virtual size.
+            await storage.rbd.image(move.source).flatten()
         if move.overlay is None or is_rbd(move.target):
             await storage.driver(move.target).create_volume(move.target, size_bytes)
         else:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
@@ -50,6 +51,15 @@ class ExtentReader:
     async def read(self, offset: int, length: int) -> bytes:
         check_range(offset, length, self.size_bytes)
         return await self.connection.read(offset, length)
+
+
+@contextmanager
+def first_error() -> Iterator[None]:
+    """Raise the first `BlixardError` of a task group in place of the group of errors."""
+    try:
+        yield
+    except* BlixardError as errors:
+        raise errors.exceptions[0] from None
 
 
 async def data_extents(client: NbdClient) -> list[Extent]:
@@ -104,10 +114,8 @@ async def copy_content(
                 if not await on_progress(done_bytes, total_bytes):
                     is_cancelled = True
 
-    try:
+    with first_error():
         async with asyncio.TaskGroup() as group:
             for _ in range(CONCURRENCY):
                 group.create_task(copy_pending())
-    except* BlixardError as errors:
-        raise errors.exceptions[0] from None
     return not is_cancelled

@@ -23,7 +23,7 @@ from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.layout import draft_path
 from blixard.hypervisor.storage import rbd_bases, rbd_state
-from blixard.hypervisor.storage.copying import ExtentReader, base_bytes
+from blixard.hypervisor.storage.copying import ExtentReader, base_bytes, first_error
 from blixard.hypervisor.storage.rbd_images import QEMU_LIMITS, QEMU_SANDBOX, RbdImage
 from blixard.model.errors import BlixardError, Code, invalid
 
@@ -159,26 +159,25 @@ class RbdDriver:
 
         :param since: an earlier snapshot, to list only the changes since then.
         """
-        disk = self.image(path)
+        disk, size_bytes = self.image(path), self._sizes.get(path) or await self.size(path) or 0
+        is_full_root_disk = not since and disk.name.kind == rbd_names.ROOT_DISK
         async with AsyncExitStack() as stack:
-            try:
+            with first_error():
                 async with asyncio.TaskGroup() as group:  # each step starts a program
-                    written = group.create_task(disk.written_extents(snapshot, since))
+                    written = group.create_task(disk.written_extents(size_bytes, snapshot, since))
                     served = disk.serve("--read-only", snapshot=snapshot)
-                    client = await stack.enter_async_context(served)
-            except* BlixardError as errors:
-                raise errors.exceptions[0] from None
-            covered_bytes = 0
-            if not since and disk.name.kind == rbd_names.ROOT_DISK:
-                # A root disk that has moved here is not a clone, so its image's size is unknown.
-                covered_bytes = await _parent_bytes(disk, snapshot) or client.size_bytes
+                    opened = group.create_task(stack.enter_async_context(served))
+                    parent_bytes = await _parent_bytes(disk, snapshot) if is_full_root_disk else 0
+            client = opened.result()
+            # A root disk that has moved here is not a clone, so its image's size is unknown.
+            covered_bytes = (parent_bytes or client.size_bytes) if is_full_root_disk else 0
             yield ExtentReader(
                 client, written.result(), base_bytes=covered_bytes, incremental=bool(since)
             )
-        # Ceph does not tell a reader that its snapshot has been deleted, and may return other data.
-        if snapshot and await disk.info(snapshot) is None:
-            message = f"the snapshot {snapshot!r} of {path} was deleted while it was being read"
-            raise BlixardError(Code.CONFLICT, message)
+            with first_error():
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(_require_snapshot(disk, snapshot))
+                    await stack.aclose()
 
     @asynccontextmanager
     async def open_writer(
@@ -241,6 +240,15 @@ class _Writer:
                 await self._client.zero(start, count)
         for start, count, _ in extents.subtract(whole, base):
             await self._client.zero(start, count)
+
+
+async def _require_snapshot(disk: RbdImage, snapshot: str) -> None:
+    """Ceph does not tell a reader that its snapshot has been deleted, and may return other data."""
+    if snapshot and await disk.info(snapshot) is None:
+        message = (
+            f"the snapshot {snapshot!r} of {disk.name.path} was deleted while it was being read"
+        )
+        raise BlixardError(Code.CONFLICT, message)
 
 
 async def _parent_bytes(disk: RbdImage, snapshot: str) -> int:

@@ -14,6 +14,7 @@ from blixard.hypervisor.ceph.commands import CephError
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import qemu_nbd
+from blixard.hypervisor.disks.extents import total_bytes
 from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.disks.qemu_img import BlockNode
 from blixard.hypervisor.host.rbd_names import RbdName
@@ -36,6 +37,11 @@ QEMU_LIMITS = Limits(
     open_files=1024,  # the library connects to every OSD that it needs
 )
 
+EXACT_DIFF_BYTES = 4 << 30
+"""Up to this size of an image, listing the exact changes costs less than a second program."""
+
+_REQUESTS_PER_OBJECT_READ = 64
+"""Reading and hashing an object of 4 MiB costs about as much as this many requests for a diff."""
 _FEATURES = "--image-feature=layering,exclusive-lock,object-map,fast-diff,deep-flatten"
 _PARALLEL = "--rbd-concurrent-management-ops=64"
 _FULL_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT})
@@ -78,6 +84,11 @@ class RbdImage:
         """Grow the image. Ceph refuses a smaller size, and the current size too."""
         await self._change("resize", "--no-progress", f"--size={size_bytes}B", self._spec())
 
+    async def flatten(self) -> None:
+        """Make a clone independent of its parent. A guest may be using the image."""
+        if "parent" in (await self.info() or {}):
+            await self._change("flatten", "--no-progress", _PARALLEL, self._spec(), is_long=True)
+
     async def rename(self, target: RbdImage) -> bool:
         """Rename the image. Return False if it does not exist, or if the target does."""
         tolerated = {errno.EEXIST, errno.ENOENT}
@@ -119,17 +130,25 @@ class RbdImage:
             message = f"the disk {self.name.path} has no snapshot {name!r}"
             raise BlixardError(Code.FAILED_PRECONDITION, message)
 
-    async def written_extents(self, snapshot: str = "", since: str = "") -> list[Extent]:
+    async def written_extents(
+        self, size_bytes: int, snapshot: str = "", since: str = ""
+    ) -> list[Extent]:
         """Return the ranges that have changed since a snapshot, or else all that may hold data.
 
         Ranges that Ceph reports as discarded count as data. Reading them is cheap, and is correct
         even where a clone shows its parent's data again.
+
+        An exact list costs one request for every possible object. The object map lists whole
+        objects without those requests, and that list is used where reading the objects is cheaper.
+
+        :param size_bytes: the image's approximate size, which only selects the method.
         """
         options = (f"--from-snap={since}",) if since else ()
-        entries = await self._query("diff", _PARALLEL, *options, self._spec(snapshot), is_long=True)
-        if entries is None:
-            raise self.missing_error()
-        return [Extent(entry["offset"], entry["length"]) for entry in entries]
+        if size_bytes > EXACT_DIFF_BYTES:
+            objects = await self._diff(snapshot, "--whole-object", *options)
+            if total_bytes(objects) * _REQUESTS_PER_OBJECT_READ < size_bytes:
+                return objects
+        return await self._diff(snapshot, *options)
 
     @asynccontextmanager
     async def serve(self, *options: str, snapshot: str = "") -> AsyncIterator[NbdClient]:
@@ -180,6 +199,12 @@ class RbdImage:
 
     def _spec(self, snapshot: str = "") -> str:
         return f"{self.name.spec}@{snapshot}" if snapshot else self.name.spec
+
+    async def _diff(self, snapshot: str, *options: str) -> list[Extent]:
+        entries = await self._query("diff", _PARALLEL, *options, self._spec(snapshot), is_long=True)
+        if entries is None:
+            raise self.missing_error()
+        return [Extent(entry["offset"], entry["length"]) for entry in entries]
 
     async def _query(self, *arguments: str, is_long: bool = False) -> Any:
         """Return a command's output; None if the image does not exist."""

@@ -10,13 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Disk, DomainState
-from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, CheckpointExport
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, CheckpointExport, Extent
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import Layout, pool_root
 from blixard.hypervisor.libvirt.xml.rbd import secret_uuid
+from blixard.hypervisor.storage import rbd_images
 from blixard.hypervisor.storage.copying import keep_going
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Firmware
@@ -181,6 +182,38 @@ async def test_backups_are_incremental(
     assert len(pool.snapshots(in_ceph)) == 2
     await host.backend.delete_chain(guest.uuid, mirror.chain)
     assert pool.snapshots(in_ceph) == []
+
+
+@pytest.mark.long
+async def test_backups_of_large_sparse_disks_read_whole_objects(
+    host: LibvirtHost, pool: RbdPool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rbd_images, "EXACT_DIFF_BYTES", 0)
+    monkeypatch.setattr(rbd_images, "_REQUESTS_PER_OBJECT_READ", 0)
+    guest = await Guest(host, pool, RBD, RBD).create()
+    mirror = CheckpointMirror(guest.domain)
+    await host.backend.start(guest.uuid)
+    await guest.put(VOLUME, 0, 9, VOLUME_BYTES)
+    await guest.back_up(mirror)
+
+    await guest.put(ROOT, 12 * MIB, 3)
+    export = await guest.back_up(mirror)
+    assert export.root.extents == [Extent(12 * MIB, 4 * MIB)]
+
+    await guest.put(ROOT, 4 * MIB, 0, 4 * MIB)  # an object that only the base image has
+    await guest.put(ROOT, 12 * MIB, 0, 4 * MIB)
+    await guest.put(VOLUME, MIB, 0, MIB)
+    await guest.back_up(mirror)
+
+    await guest.write()
+    await host.backend.snapshot_create(guest.uuid, "between", "", disk_only=True)
+    await host.backend.snapshot_delete(guest.uuid, "between")
+    pool.ceph.rbd("flatten", "--no-progress", guest.path(ROOT).removeprefix("rbd:"))
+    await guest.put(ROOT, 8 * MIB, 4)
+    await host.crash(guest.uuid)
+    await host.backend.destroy(guest.uuid)
+    assert (await guest.back_up(mirror)).root.incremental
+    await guest.back_up(CheckpointMirror(guest.domain, "other"))
 
 
 @pytest.mark.long

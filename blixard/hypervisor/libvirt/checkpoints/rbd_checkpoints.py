@@ -18,6 +18,7 @@ from blixard.hypervisor.disks.checkpoint_names import chain_of
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
+from blixard.hypervisor.storage.copying import first_error
 from blixard.hypervisor.storage.rbd import RbdDriver
 from blixard.model.errors import BlixardError
 
@@ -81,12 +82,18 @@ class RbdCheckpoints:
             )
             stack.push_async_callback(asyncio.wait, {cleanup})
             readers: dict[str, DiskReader] = {}
-            for disk in disks:
+
+            async def open_reader(disk: ObservedDisk) -> None:
                 earlier = _PREFIX + since if since in disk.bitmaps else ""
                 reader = await stack.enter_async_context(
                     self._driver.open_reader(disk.path, _PREFIX + checkpoint, earlier)
                 )
                 readers[disk.path] = _SessionReader(reader, hold)
+
+            with first_error():
+                async with asyncio.TaskGroup() as group:
+                    for disk in disks:
+                        group.create_task(open_reader(disk))
             hold.check()
             yield readers
 
@@ -97,13 +104,16 @@ class RbdCheckpoints:
                 await self._driver.delete_snapshot(path, _PREFIX + name)
 
     async def _drop_outdated(self, disks: Iterable[ObservedDisk], chain: str, since: str) -> None:
-        try:
-            for disk in disks:
+        async def drop(disk: ObservedDisk) -> None:
+            try:
                 for name in disk.bitmaps:
                     if chain_of(name) == chain and name != since:
                         await self._driver.delete_snapshot(disk.path, _PREFIX + name)
-        except BlixardError as error:  # The chain's next checkpoint tries again.
-            _log.warning("failed to delete an outdated checkpoint", error=error.message)
+            except BlixardError as error:  # The chain's next checkpoint tries again.
+                _log.warning("failed to delete an outdated checkpoint", error=error.message)
+
+        # Ceph's monitors commit about once a second, and concurrent deletions share one commit.
+        await asyncio.gather(*map(drop, disks))
 
     async def _names(self, path: str) -> list[str]:
         snapshots = await self._driver.image(path).snapshots()
