@@ -30,8 +30,8 @@ async def load(disk: RbdImage, kind: str) -> bytes:
 
 
 async def remove(disk: RbdImage) -> None:
-    """Remove all state of a root disk."""
-    await _rados_if_exists(disk, "rm")
+    """Remove all state of a root disk, also from a full pool."""
+    await _rados_if_exists(disk, "rm", "--force-full")
 
 
 async def _epochs(disk: RbdImage, kind: str) -> list[int]:
@@ -40,9 +40,9 @@ async def _epochs(disk: RbdImage, kind: str) -> list[int]:
     return [int(epoch) for epoch in epochs if epoch.isdecimal()]
 
 
-async def _rados_if_exists(disk: RbdImage, command: str) -> bytes:
+async def _rados_if_exists(disk: RbdImage, command: str, *options: str) -> bytes:
     try:
-        return await _rados(disk, command)
+        return await _rados(disk, command, *options)
     except CephError as error:
         if error.errno != errno.ENOENT:
             raise

@@ -48,6 +48,8 @@ _log = structlog.get_logger(__name__)
 
 _DEFINITE_FAILURE_CODES = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
 """The errors which guarantee that a proposed command has not been and will not be applied."""
+_CLEANUP_RETRY_SECONDS = 35.0
+"""Ceph refuses to remove an image for 30 s after the process that wrote to it was killed."""
 _restores_in_progress: set[str] = set()
 
 
@@ -256,8 +258,17 @@ async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator
     finally:
         _restores_in_progress.discard(staging_id)
         if not stage.may_be_committed:
-            await discard_images(node_ctx, stage.staging)
-            await _run_file_io(stage.staging.discard)
+            await _discard(node_ctx, stage.staging)
+
+
+async def _discard(node_ctx: NodeContext, staging: Staging) -> None:
+    try:
+        await discard_images(node_ctx, staging)
+    except BlixardError as error:
+        # `remove_leftovers` tries again. This error must not hide why the restore has ended.
+        _log.warning("failed to remove the images of a restore", error=str(error))
+    else:
+        await _run_file_io(staging.discard)
 
 
 async def remove_leftovers(node_ctx: NodeContext) -> None:
@@ -291,7 +302,9 @@ async def remove_leftovers_periodically(node_ctx: NodeContext) -> None:
             await remove_leftovers(node_ctx)
         except BlixardError as error:
             _log.warning("failed to remove the files of interrupted restores", error=str(error))
-        await asyncio.sleep(STALE_SECONDS)
+            await asyncio.sleep(min(_CLEANUP_RETRY_SECONDS, STALE_SECONDS))
+        else:
+            await asyncio.sleep(STALE_SECONDS)
 
 
 async def _run_file_io(call: Callable[[], T]) -> T:
