@@ -12,7 +12,7 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
@@ -104,6 +104,42 @@ async def run_json(
         return json.JSONDecoder().raw_decode(output.decode().lstrip())[0]
     except ValueError as error:
         raise CephError(f"{program} printed invalid JSON: {error}") from error
+
+
+async def query_monitors(
+    connection: CephConnection,
+    queries: Sequence[str],
+    *,
+    deadline_seconds: float,
+    operation_seconds: int,
+) -> list[Any]:
+    """Return the JSON output of several read-only `ceph` commands. Raises like `run`.
+
+    One process runs all commands, because starting `ceph` costs much more than a command does.
+    """
+    output = await run(
+        connection,
+        "ceph",
+        "--format=json",
+        stdin="".join(f"{query}\n" for query in queries).encode(),
+        deadline_seconds=deadline_seconds,
+        operation_seconds=operation_seconds,
+    )
+    with suppress(ValueError):
+        documents = [json.loads(line) for line in output.splitlines() if line.strip()]
+        if len(documents) == len(queries):
+            return documents
+    # `ceph` has no exit code for a failed command on its standard input, so run each command alone.
+    return [
+        await run_json(
+            connection,
+            "ceph",
+            *query.split(),
+            deadline_seconds=deadline_seconds,
+            operation_seconds=operation_seconds,
+        )
+        for query in queries
+    ]
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import secrets
 from typing import Any, NamedTuple
@@ -14,6 +13,11 @@ from blixard.model.volume import MIB
 
 OPERATION_SECONDS = 5
 """Ceph counts as unavailable if one reply takes longer."""
+SLOW_SECONDS = 2.0
+"""Ceph counts as slow if `check_response` keeps taking longer. Ceph itself warns after 30 s."""
+SLOW_MESSAGE = (
+    f"Ceph is slow: a small read takes this node more than {SLOW_SECONDS:g} s, so guests may stall"
+)
 _DEADLINE_SECONDS = 20.0
 _DENIED = {errno.EACCES, errno.EPERM}
 _WARNINGS = {
@@ -42,9 +46,7 @@ async def read_status(connection: CephConnection) -> PoolStatus:
 
     :raises CephError: with the cause and the remedy.
     """
-    status, usage = await asyncio.gather(
-        _ask_monitors(connection, "status"), _ask_monitors(connection, "df", "detail")
-    )
+    status, usage = await _ask_monitors(connection, "status", "df detail")
     pool = next((pool for pool in usage["pools"] if pool["name"] == connection.pool), None)
     if pool is None:
         # Without a manager, or just after the pool's creation, `ceph df` omits an existing pool.
@@ -106,12 +108,11 @@ def other_pool_message(connection: CephConnection) -> str:
     )
 
 
-async def _ask_monitors(connection: CephConnection, *arguments: str) -> Any:
+async def _ask_monitors(connection: CephConnection, *queries: str) -> list[Any]:
     try:
-        return await commands.run_json(
+        return await commands.query_monitors(
             connection,
-            "ceph",
-            *arguments,
+            queries,
             deadline_seconds=_DEADLINE_SECONDS,
             operation_seconds=OPERATION_SECONDS,
         )

@@ -22,6 +22,8 @@ from blixard.security.secretbox import SecretBox
 
 STATUS_SECONDS = 30.0
 """How often a node reads the capacity and the health, which costs a second of CPU time."""
+SLOW_PROBES = 3
+"""After how many slow probes in a row a pool gets a warning."""
 FENCING_CONCURRENCY = 4
 """For how many VMs a node fences clients at a time. Each client needs a process of its own."""
 
@@ -40,6 +42,7 @@ class CephAccess:
         self._secrets = secrets
         self._results: dict[str, _Result] = {}
         self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._slow_probes: dict[str, int] = defaultdict(int)
         self._blocklist_tests: dict[tuple[str, int], tuple[bool, float]] = {}
         self.fencing_slots = asyncio.Semaphore(FENCING_CONCURRENCY)
         self.fenced: set[str] = set()
@@ -94,6 +97,8 @@ class CephAccess:
         result = self._results[pool.id]
         if result.status is None:
             raise BlixardError(Code.UNAVAILABLE, result.problem)
+        if not result.status.warning and self._slow_probes[pool.id] >= SLOW_PROBES:
+            return result.status._replace(warning=probe.SLOW_MESSAGE)
         return result.status
 
     async def _examine(self, pool: PoolRecord) -> _Result:
@@ -101,6 +106,8 @@ class CephAccess:
         try:
             connection = self.connection(pool)
             await probe.check_response(connection)
+            is_slow = asyncio.get_running_loop().time() - now > probe.SLOW_SECONDS
+            self._slow_probes[pool.id] = self._slow_probes[pool.id] + 1 if is_slow else 0
             is_current = last and last.status and last.revision == pool.revision
             if last and is_current and now < last.status_time + STATUS_SECONDS:
                 return last

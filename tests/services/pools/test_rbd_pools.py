@@ -103,7 +103,7 @@ async def find_problem(node: InProcessNode, kind: ProblemKind) -> Problem:
 
 
 @pytest.mark.long
-async def test_a_hung_and_a_full_ceph_are_problems(
+async def test_a_slow_a_hung_and_a_full_ceph_are_problems(
     empty: InProcessNode, ceph: Ceph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.reconcile.pools.ceph_access.STATUS_SECONDS", 1.0)
@@ -116,6 +116,13 @@ async def test_a_hung_and_a_full_ceph_are_problems(
                 return
 
     await wait_for_report(lambda report: report.token)
+    # With a delay of seconds, the OSD's queue would grow until Ceph no longer answers at all.
+    with monkeypatch.context() as patch, ceph.slow_osd(0.3):
+        patch.setattr("blixard.hypervisor.ceph.probe.SLOW_SECONDS", 0.3)
+        await wait_for_report(lambda report: report.warning)
+        assert "Ceph is slow" in (await find_problem(empty, ProblemKind.POOL_DEGRADED)).detail
+    await wait_for_report(lambda report: not report.warning)
+
     with ceph.hung_osd():
         await wait_for_report(lambda report: report.problem)
     problem = await find_problem(empty, ProblemKind.POOL_UNAVAILABLE)

@@ -61,6 +61,17 @@ class Ceph:
         finally:
             os.kill(pid, signal.SIGCONT)
 
+    @contextmanager
+    def slow_osd(self, seconds: float) -> Iterator[None]:
+        """Make the OSD wait before it handles each request."""
+        setting = ("config", "set", "osd")
+        self(*setting, "osd_debug_inject_dispatch_delay_duration", str(seconds))
+        self(*setting, "osd_debug_inject_dispatch_delay_probability", "1")
+        try:
+            yield
+        finally:
+            self(*setting, "osd_debug_inject_dispatch_delay_probability", "0")
+
 
 @contextmanager
 def ceph_cluster(address: str = "127.0.0.1") -> Iterator[Ceph]:
