@@ -80,6 +80,7 @@ from blixard.reconcile.vm.revert import (
 )
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 from blixard.reconcile.vm.streaming import streaming_message, switch_if_stored, uses_streaming
+from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import disks_of, moving_disk, volume_disk
 from blixard.state.pools.locks import is_waiting_for_lock, lost_lock_advice
 
@@ -356,6 +357,10 @@ class VmWorker:
         disks = disks_of(self._ports.state(), record)
         if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require(disks)
+        elif step is Step.PAUSE:
+            # QEMU first completes the guest's requests. While Ceph hangs, each such call would
+            # keep one of the few connections to libvirt that all guests share.
+            await self._ports.pools.require(blocklisted_disks(self._ports.state(), record))
         is_boot = step is Step.START and observed is not None and is_off(observed)
         if step is Step.RECOVER or (is_boot and is_waiting_for_lock(record)):
             await require_released(self._ports, record)

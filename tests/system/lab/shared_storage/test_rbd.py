@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from blixard.model.errors import BlixardError
 from blixard.model.ha import HaMode, HaState
+from blixard.model.pool import PoolSpec
 from blixard.model.problem import ProblemKind
 from blixard.model.vm import Power, VmSpec, VmState
 from tests.support.storage.ceph import Ceph
@@ -20,6 +22,7 @@ from tests.system.lab.ha.cluster import (
     DAEMON,
     GUARD,
     MEMORY_MIB,
+    STORE,
     Guest,
     HaCluster,
     ha_cluster,
@@ -27,7 +30,7 @@ from tests.system.lab.ha.cluster import (
 )
 from tests.system.lab.moves.host import Host
 from tests.system.lab.shared_storage import rbd
-from tests.system.lab.test_pools import assert_no_write_is_lost, migrate
+from tests.system.lab.test_pools import assert_no_write_is_lost, migrate, power_cycle
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -193,8 +196,12 @@ def test_a_guest_leaves_a_host_that_has_lost_only_ceph(cluster: HaCluster) -> No
 def test_a_hung_ceph_is_a_problem_and_stalls_only_its_guests(
     cluster: HaCluster, lab_ceph: Ceph
 ) -> None:
-    *_, node = cluster.hosts
+    client, (_, other_node, node) = cluster.client, cluster.hosts
     guest = rbd.start_rbd_guest(cluster, node)
+    (paused,) = cluster.start_guests([node], ha=False, pool=rbd.POOL)
+    client.init_vm_backup_store(STORE, node=node)
+    client.set_pool(PoolSpec(name="local", path="/srv", plain_directory=True))
+    wait_for(lambda: not any(found.problem for found in client.pool("local").nodes), "it works")
     with lab_ceph.hung_osd():
         wait_for(
             lambda: all(found.problem for found in cluster.client.pool(rbd.POOL).nodes),
@@ -203,7 +210,20 @@ def test_a_hung_ceph_is_a_problem_and_stalls_only_its_guests(
         problems = {problem.kind: problem for problem in cluster.client.problems().problems}
         assert "Ceph does not answer" in problems[ProblemKind.POOL_UNAVAILABLE].detail
         assert cluster.status(guest).state is not HaState.PROTECTED
-        cluster.start_guests([node], ha=False)
+        with pytest.raises(BlixardError, match="Ceph does not answer"):
+            client.backup_vm(guest.name)
+        client.pause_vm(paused.name)
+        wait_for(lambda: "Ceph" in client.vm(paused.name).status.message, "the pause waits")
+
+        (local,) = cluster.start_guests([node], ha=False, pool="local")
+        power_cycle(cluster, local)
+        client.backup_vm(local.name)
+        migrate(cluster, local, other_node)
+        cluster.wait_counting([local])
+        assert {vm.uuid for vm in client.list_vms()} == {guest.uuid, paused.uuid, local.uuid}
+        client.stop_vm(paused.name, force=True)
+        wait_for(lambda: client.vm(paused.name).status.state is VmState.STOPPED, "it is off")
     cluster.wait_protected([guest])
     cluster.check_kept_memory([guest])
+    assert_no_write_is_lost(cluster, guest)
     cluster.check_no_reset()
