@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -71,6 +72,16 @@ class Hosts:
         assert migration.data_path is not None, f"operation {migration.id} has no data path"
         self.data_paths.add(migration.data_path.path)
         assert len(self.data_paths) == 1, f"the data path has changed to {migration.data_path}"
+
+    @contextmanager
+    def limited_link(self) -> Iterator[None]:
+        """Limit the link between the hosts to 1 Gbit/s."""
+        up = partial(self.hosts[NAMES[0]].lab, "up", "--hosts", str(len(NAMES)), "--rate")
+        up("1gbit")
+        try:
+            yield
+        finally:
+            up("none")
 
     def other(self, host: Host) -> Host:
         """Return the other host."""

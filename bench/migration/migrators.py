@@ -38,10 +38,14 @@ class VirshMethod(NamedTuple):
 
     :param tls: whether the disks and the memory are encrypted.
     :param channels: the number of parallel connections for the memory.
+    :param compressed: whether the parallel connections compress the memory with zstd.
+    :param downtime_ms: the downtime limit; 0 for QEMU's default of 300 ms.
     """
 
     tls: bool
     channels: int = 1
+    compressed: bool = False
+    downtime_ms: int = 0
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -51,12 +55,13 @@ class VirshMethod(NamedTuple):
             "--live", "--p2p", "--persistent", "--undefinesource", "--abort-on-error",
             "--auto-converge",
             *(parallel if self.channels > 1 else ()),
+            *(("--compressed", "--comp-methods=zstd") if self.compressed else ()),
             *(("--tls", f"--tls-destination={SERVER_NAME}") if self.tls else ()),
         )  # fmt: skip
 
 
 BASELINE = "virsh_tls"
-"""The method that the targets refer to. The other methods are only reported."""
+"""The method that the targets of ``downtime`` and ``drain`` refer to."""
 VIRSH_METHODS: Mapping[str, VirshMethod] = {
     BASELINE: VirshMethod(tls=True),
     "virsh_tls_parallel": VirshMethod(tls=True, channels=4),
@@ -69,18 +74,13 @@ class MigrationCost:
     """The cost of one migration.
 
     `downtime_seconds` is the downtime, from the guest's last dot on the source to its first on the
-    target. `prepare_seconds` is the preparation time, which `seconds` excludes.
+    target. `prepare_seconds` is the part of `seconds` that the target's preparation took.
     """
 
     seconds: float
     downtime_seconds: float
     sent_bytes: int
     prepare_seconds: float = 0.0
-
-    @property
-    def total_seconds(self) -> float:
-        """The duration including the preparation."""
-        return self.prepare_seconds + self.seconds
 
 
 def create_shared_pool(hosts: Hosts) -> str:
@@ -98,12 +98,20 @@ class BlixardGuest:
     """A VM of the cluster."""
 
     def __init__(
-        self, hosts: Hosts, name: str, memory_mib: int, node: str = "", *, pool: str = ""
+        self,
+        hosts: Hosts,
+        name: str,
+        memory_mib: int,
+        node: str = "",
+        *,
+        pool: str = "",
+        image: str = IMAGE,
+        user_data: str = "",
     ) -> None:
         self._hosts = hosts
         self.pool = pool
         self.name = name
-        spec = VmSpec(name=name, image=IMAGE, memory_mib=memory_mib, pool=pool)
+        spec = VmSpec(name=name, image=image, memory_mib=memory_mib, pool=pool, user_data=user_data)
         hosts.client.create_vm(spec, power=Power.RUNNING, on_node=node)
         hosts.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
         vm = hosts.client.vm(name)
@@ -122,6 +130,7 @@ class BlixardGuest:
             for update in client.follow_operation(operation.id):
                 seen.setdefault(update.state, time.perf_counter())
                 operation = update
+            ended = time.perf_counter()
         if operation.state is not OperationState.COMPLETED:
             raise TimeoutError(f"VM {self.name} was not migrated: {operation.message}")
         self._hosts.record_data_path(operation)
@@ -131,7 +140,7 @@ class BlixardGuest:
             lambda: not source.path(self.directory).exists(), f"{source.name} has cleaned up"
         )
         return MigrationCost(
-            seconds=seen[OperationState.COMPLETED] - ready,
+            seconds=ended - begun,
             downtime_seconds=still()[0],
             sent_bytes=sent_bytes(source) - before,
             prepare_seconds=ready - begun,
@@ -153,6 +162,9 @@ class BlixardGuest:
 
 class VirshGuest:
     """A domain and disk modeled on a VM, but managed only with virsh."""
+
+    disk_options: tuple[str, ...] = ()
+    """Further options of ``qemu-img create``."""
 
     def __init__(self, hosts: Hosts, template: BlixardGuest) -> None:
         self._hosts = hosts
@@ -182,24 +194,34 @@ class VirshGuest:
         self.host.run("virsh", "start", self.name)
         _wait_for_initial_writes(self.host.path(self.directory))
 
+    @property
+    def can_compress(self) -> bool:
+        """Whether libvirt supports zstd, which the version in Debian 12 does not."""
+        return "--comp-zstd-level" in self.host.run("virsh", "help", "migrate")
+
     def move(self, method: VirshMethod, storage: str = INCREMENTAL) -> MigrationCost:
         """Migrate the guest to the other host."""
         source, target = self.host, self._hosts.other(self.host)
-        begun = time.perf_counter()
-        self.prepare_target(target)
+        # Neither step is timed. An administrator installs certificates only once, and Blixard's
+        # time also excludes the removal of old files.
         install_certificates(source, target)
-        ready = time.perf_counter()
+        shutil.rmtree(target.path(self.directory), ignore_errors=True)
         before = sent_bytes(source)
         with measure_downtime(source, target, [self.directory]) as still:
+            begun = time.perf_counter()
+            self.prepare_target(target)
+            ready = time.perf_counter()
             uri = f"qemu+tcp://{target.name}/system"
             # libvirt does not know that the lab's directory is shared.
             disks = "--unsafe" if self._shared_disk else storage
-            command = ("virsh", "migrate", *method.flags, disks, self.name, uri)
-            source.run(*command, seconds=WAIT_SECONDS)
+            script = " ".join(("migrate", *method.flags, disks, self.name, uri))
+            if method.downtime_ms:
+                script = f"migrate-setmaxdowntime {self.name} {method.downtime_ms}; {script}"
+            source.run("virsh", script, seconds=WAIT_SECONDS)
             ended = time.perf_counter()
         self.host = target
         return MigrationCost(
-            seconds=ended - ready,
+            seconds=ended - begun,
             downtime_seconds=still()[0],
             sent_bytes=sent_bytes(source) - before,
             prepare_seconds=ready - begun,
@@ -222,7 +244,8 @@ class VirshGuest:
             self._create_disk(host, f"{self.directory}/{DISK}")
 
     def _create_disk(self, host: Host, path: str) -> None:
-        host.run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", self._base, path)
+        overlay = ("-f", "qcow2", "-F", "raw", "-b", self._base, *self.disk_options)
+        host.run("qemu-img", "create", "-q", *overlay, path)
 
 
 def run_rounds(
@@ -230,13 +253,14 @@ def run_rounds(
 ) -> dict[str, list[MigrationCost]]:
     """Run each side once per round, and return the costs by side.
 
-    An additional first round is not counted, because it transfers the image to the second host.
+    The first side also runs once before the rounds, which transfers the image to the second host.
     """
     costs: dict[str, list[MigrationCost]] = {side: [] for side in sides}
-    for number in range(1 + rounds):
+    next(iter(sides.values()))()
+    for number in range(1, 1 + rounds):
         for side, migrate in sides.items():
             cost = migrate()
-            costs[side] += [cost] if number else []
+            costs[side].append(cost)
             progress(
                 f"{title}, round {number}, {side}: {cost.seconds:.2f} s, "
                 f"downtime {cost.downtime_seconds * 1000:.0f} ms, {cost.sent_bytes / MB:.1f} MB"

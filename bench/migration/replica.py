@@ -1,29 +1,24 @@
 """The case ``replica`` of bench.migration.live: a migration onto a replica, at 1 Gbit/s.
 
 Both guests have written 2 GiB. Before each migration they overwrite 32 MiB, which the replica then
-lacks. Unlike in the other cases, Blixard's time includes the target's preparation, because the
-target checks and merges its replica then. The virsh guest has no replica.
+lacks. The virsh guest has no replica.
 """
 
 from __future__ import annotations
 
 from contextlib import ExitStack
-from dataclasses import replace
+from functools import partial
 from itertools import count
 
-from bench.migration import disk_writes
+from bench.migration import comparison, disk_writes
 from bench.migration.hosts import Hosts
 from bench.migration.migrators import (
-    BASELINE,
-    DISK,
     OURS,
-    VIRSH_METHODS,
     WAIT_SECONDS,
     BlixardGuest,
     MigrationCost,
     VirshGuest,
-    figures,
-    ratio,
+    VirshMethod,
     run_rounds,
 )
 from bench.report import Progress, Target
@@ -31,25 +26,21 @@ from blixard.model.operation import ReplicaUse
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from tests.support.waiting import wait_until
-from tests.system.lab.moves.host import Host
 
 RATIO_MAX = 0.25
-ROUNDS = 5
+ROUNDS = 3
 WRITTEN_MIB, CHANGED_MIB = 2048, 32
 DISK_MIB = 2304
-RATE = "1gbit"
 
 
 class _LargeVirshGuest(VirshGuest):
-    def prepare_target(self, host: Host) -> None:
-        super().prepare_target(host)
-        host.run("qemu-img", "resize", "-q", f"{self.directory}/{DISK}", f"{DISK_MIB}M")
+    disk_options = ("-o", f"size={DISK_MIB}M")
 
 
 def measure(
     hosts: Hosts, memory_mib: int, progress: Progress
 ) -> tuple[dict[str, object], list[Target]]:
-    """Return the figures and the target. The hosts' bandwidth stays limited afterwards."""
+    """Return the figures and the target."""
     with ExitStack() as made:
         vm = BlixardGuest(hosts, "bench-replica", memory_mib)
         made.callback(vm.close)
@@ -57,7 +48,6 @@ def measure(
         made.callback(twin.close)
         progress(f"writing {WRITTEN_MIB} MiB in each guest, and replicating them")
         _fill_and_replicate(hosts, vm, twin)
-        vm.host.lab("up", "--hosts", str(len(hosts.hosts)), "--rate", RATE)
         values = count()
 
         def move_vm() -> MigrationCost:
@@ -69,16 +59,17 @@ def measure(
             cost = vm.move()
             use = hosts.client.operations(vm=vm.name)[0].replica
             assert use is not None and use.used, f"the replica was not used: {use}"
-            return replace(cost, seconds=cost.seconds + cost.prepare_seconds)
+            return cost
 
-        def move_twin() -> MigrationCost:
+        def move_twin(method: VirshMethod) -> MigrationCost:
             disk_writes.write(twin.host, twin.name, CHANGED_MIB, next(values))
-            return twin.move(VIRSH_METHODS[BASELINE])
+            return twin.move(method)
 
-        costs = run_rounds("replica", {OURS: move_vm, BASELINE: move_twin}, ROUNDS, progress)
-    what = "replica: duration relative to virsh with TLS"
-    target = Target(what=what, value=ratio(costs, "seconds"), op="<=", target=RATIO_MAX)
-    return figures("replica_", costs), [target]
+        peers = {side: partial(move_twin, method) for side, method in comparison.PEERS.items()}
+        with hosts.limited_link():
+            costs = run_rounds("replica", {OURS: move_vm, **peers}, ROUNDS, progress)
+    target = comparison.target("replica", costs, "duration", RATIO_MAX)
+    return comparison.results("replica", costs), [target]
 
 
 def _fill_and_replicate(hosts: Hosts, vm: BlixardGuest, twin: VirshGuest) -> None:
