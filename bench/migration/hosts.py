@@ -8,7 +8,6 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,10 +15,13 @@ from bench.migration.guest import boot_sector
 from bench.report import Progress
 from blixard.client.blocking import Client
 from blixard.hypervisor.host import migration_tls
+from blixard.model.cluster import MemberState
+from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation
 from blixard.security import certificates, migration_certificates
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.host import Host
 
 NAMES = ("node1", "node2")
@@ -76,12 +78,26 @@ class Hosts:
     @contextmanager
     def limited_link(self) -> Iterator[None]:
         """Limit the link between the hosts to 1 Gbit/s."""
-        up = partial(self.hosts[NAMES[0]].lab, "up", "--hosts", str(len(NAMES)), "--rate")
-        up("1gbit")
+        self._set_link_rate("1gbit")
         try:
             yield
         finally:
-            up("none")
+            self._set_link_rate("none")
+
+    def _set_link_rate(self, rate: str) -> None:
+        self.hosts[NAMES[0]].lab("up", "--hosts", str(len(NAMES)), "--rate", rate)
+        # A daemon remembers the rate of a link for some minutes.
+        for host in self.hosts.values():
+            host.run("systemctl", "restart", "blixardd", seconds=CALL_SECONDS)
+        wait_until(self._is_ready, "both hosts are ready", CALL_SECONDS)
+
+    def _is_ready(self) -> bool:
+        try:
+            return all(
+                member.state is MemberState.READY for member in self.client.members().members
+            )
+        except BlixardError:
+            return False
 
     def other(self, host: Host) -> Host:
         """Return the other host."""

@@ -305,6 +305,14 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
             le=64,
         ),
     ] = 4
+    compression: Annotated[
+        Literal["auto", "always", "never"],
+        _meta(
+            "Whether live migrations with native TLS compress the memory with zstd. auto: if the "
+            "link or the bandwidth limit is slower than the compression. always: in every "
+            "migration from this node, where possible. never: in no migration from or to this node."
+        ),
+    ] = "auto"
     max_mib_per_second: Annotated[
         int,
         _meta(

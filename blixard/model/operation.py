@@ -78,10 +78,16 @@ class DataPath(StrEnum):
 
 
 class DataPathChoice(Value, frozen=True):
-    """The data path of a migration. `reason` says why native TLS is not used; '' if it is used."""
+    """The data path of a migration. `reason` says why native TLS is not used; '' if it is used.
+
+    `compression` names the algorithm if the memory is compressed. `compression_reason` says why the
+    memory is compressed, or why compression is wanted but impossible.
+    """
 
     path: DataPath = DataPath.TUNNEL
     reason: str = ""
+    compression: str | UnsetType = UNSET
+    compression_reason: str | UnsetType = UNSET
 
 
 class ReplicaUse(Value, frozen=True):

@@ -111,9 +111,13 @@ def format_data_path(operation: Operation) -> str:
     """
     if operation.data_path is None or operation.way is not MigrationWay.LIVE:
         return ""
-    if operation.data_path.path is DataPath.NATIVE:
+    choice = operation.data_path
+    if choice.path is DataPath.TUNNEL:
+        return f"tunnel ({choice.reason})"
+    if not choice.compression_reason:
         return "native TLS"
-    return f"tunnel ({operation.data_path.reason})"
+    memory = f"compressed with {choice.compression}" if choice.compression else "not compressed"
+    return f"native TLS, memory {memory} ({choice.compression_reason})"
 
 
 def format_replica_use(operation: Operation) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import time
 from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -42,6 +43,8 @@ ADMIT_WAIT_SECONDS = 3.0
 
 The source is waiting for the reply to `admit`, so this time is shorter than the source's timeout.
 """
+LINK_RATE_SECONDS = 300.0
+"""How long a measured link rate is reused, so that a drain measures each link only once."""
 
 
 class NativeTlsMigrations:
@@ -67,6 +70,15 @@ class NativeTlsMigrations:
         self._port_pairs = deque(map(PortPair, ports[::2], ports[1::2]))
         self._incoming: dict[str, tuple[PortPair, NativeAttempt]] = {}
         self._probes: set[asyncio.Task[None]] = set()
+        self._link_rates: dict[str, tuple[int, float]] = {}  # the rate and its expiry, by address
+
+    @property
+    def compression_threads(self) -> int:
+        """See `NativeTls`."""
+        migration = self._settings.migration
+        return (
+            0 if migration.compression == "never" else min(migration.channels, os.cpu_count() or 1)
+        )
 
     def recover(self) -> None:
         """Clean up after a daemon that was killed. Call this before any migration starts."""
@@ -95,19 +107,34 @@ class NativeTlsMigrations:
                 self._probes.add(task)
                 task.add_done_callback(self._probes.discard)
                 host = advertised_host(self._settings.migration.bind_address)
-                return ProbeOffer(host=host, ports=ports)
+                return ProbeOffer(
+                    host=host, ports=ports, compression_threads=self.compression_threads
+                )
         raise self._no_ports_error()
 
-    async def probe(self, target: str, offer: ProbeOffer) -> NativeSource:
+    async def probe(
+        self, target: str, offer: ProbeOffer, *, measure_link: bool = False
+    ) -> NativeSource:
         """See `NativeTls`."""
         address = await self._tunnels.resolve(target, offer.host)
         peer, contexts = self._tunnels.identity_of(target), self._tunnels.tls_contexts()
-        problems = await asyncio.gather(
-            *(probe.find_problem(address, port, contexts, peer) for port in offer.ports)
+        link_rate, expires_at = self._link_rates.get(address, (0, 0.0))
+        must_measure = measure_link and time.monotonic() >= expires_at
+        disks, memory = await asyncio.gather(
+            probe.probe_port(address, offer.ports.disks, contexts, peer),
+            probe.probe_port(
+                address, offer.ports.memory, contexts, peer, measure_link=must_measure
+            ),
         )
-        if problem := next(filter(None, problems), ""):
+        if problem := disks.problem or memory.problem:
             raise unavailable_error(f"node {self._node} {problem}")
-        return NativeSource(self._host, address, offer.ports, self._settings.migration.channels)
+        if must_measure:
+            link_rate = memory.link_rate
+            self._link_rates[address] = link_rate, time.monotonic() + LINK_RATE_SECONDS
+        channels = self._settings.migration.channels
+        return NativeSource(
+            self._host, address, offer.ports, channels, link_rate if measure_link else 0
+        )
 
     async def admit(
         self, source: str, operation: str, sockets: MigrationSockets, request: NativeRequest
@@ -208,7 +235,10 @@ class NativeTlsMigrations:
 class NativeSource:
     """Implements `blixard.hypervisor.contract.native_tls.OutgoingAttempt`."""
 
-    def __init__(self, host: NativeHost, address: str, ports: PortPair, channels: int) -> None:
+    def __init__(
+        self, host: NativeHost, address: str, ports: PortPair, channels: int, link_rate: int
+    ) -> None:
+        self.link_rate = link_rate
         self._attempt = NativeAttempt(host)
         self._address = address
         self._channels = channels

@@ -133,6 +133,7 @@ class VmLoops:
                 concurrency=limits.at_once,
                 cluster_concurrency=limits.cluster_at_once,
                 mib_per_second=limits.max_mib_per_second,
+                compression=limits.compression,
                 stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             ),
             on_failure=on_failure,

@@ -19,6 +19,8 @@ from blixard.model.errors import BlixardError, Code
 
 UNRESPONSIVE_FIELD = "process"
 """The `field` of errors about a guest whose process hangs."""
+COMPRESSION = "zstd"
+"""The algorithm for compressed memory, under libvirt's name."""
 MIXED_POOLS = "it has snapshots, and only some of its disks are on shared pools"
 """Why a live migration is refused if a guest has snapshots and mixes shared and local disks."""
 
@@ -86,6 +88,8 @@ class NativeEndpoint(msgspec.Struct, frozen=True, kw_only=True):
     :param address: the IP address on which the target's QEMU listens.
     :param server_name: the name in the target's certificate.
     :param channels: the number of multifd connections for the memory. Multifd is always used.
+    :param compressed_mib_per_second: 0 to send the memory uncompressed. Otherwise the memory is
+        compressed with `COMPRESSION`, and the switchover assumes this rate of uncompressed memory.
     """
 
     address: str
@@ -93,6 +97,7 @@ class NativeEndpoint(msgspec.Struct, frozen=True, kw_only=True):
     memory_port: int
     server_name: str
     channels: int = 1
+    compressed_mib_per_second: int = 0
 
 
 class MigrationStage(StrEnum):

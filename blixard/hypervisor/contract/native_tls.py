@@ -42,10 +42,15 @@ class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
     """Where the target listens for a probe, the source's test that the ports are reachable.
 
     An empty `host` means the address that the target has as a cluster member.
+
+    `compression_threads` is how many threads can decompress memory at once. It is 0 if the target
+    refuses compression, and versions up to 0.13.0 do not send this field. Only a target that
+    accepts compression lets the source measure the link.
     """
 
     host: str
     ports: PortPair
+    compression_threads: int = 0
 
 
 class NativeRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,9 +75,14 @@ class NativeOffer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OutgoingAttempt(Protocol):
-    """The source's side of one attempt. Must be closed after `lock` or `start`."""
+    """The source's side of one attempt. Must be closed after `lock` or `start`.
+
+    `link_rate` is the rate of the link to the target in MiB/s; 0 if it was not measured, or is too
+    high to measure.
+    """
 
     request: NativeRequest
+    link_rate: int
 
     async def lock(self) -> None:
         """Lock this host's certificate directory now, instead of in `start`.
@@ -94,14 +104,23 @@ class OutgoingAttempt(Protocol):
 class NativeTls(Protocol):
     """Native TLS on one node."""
 
+    @property
+    def compression_threads(self) -> int:
+        """How many threads can compress or decompress memory at once; 0 if that is turned off."""
+
     def check_ready(self) -> None:
         """Check that this node's settings and host allow native TLS."""
 
     def answer_probe(self, source: str) -> ProbeOffer:
         """On the target: listen on two free ports for a few seconds, for a probe by `source`."""
 
-    async def probe(self, target: str, offer: ProbeOffer) -> OutgoingAttempt:
-        """On the source: test that the target's ports are reachable, and return a new attempt."""
+    async def probe(
+        self, target: str, offer: ProbeOffer, *, measure_link: bool = False
+    ) -> OutgoingAttempt:
+        """On the source: test that the target's ports are reachable, and return a new attempt.
+
+        :param measure_link: also determine the rate of the link, or reuse a recent measurement.
+        """
 
     async def admit(
         self, source: str, operation: str, sockets: MigrationSockets, request: NativeRequest

@@ -197,6 +197,8 @@ Only the changed blocks are sent. Afterwards, the disks on the source node serve
 """
 BALANCING_LEVEL = 20
 """Feature level that adds load balancing."""
+COMPRESSION_LEVEL = 20
+"""Feature level that adds the compression of memory to a migration's data path."""
 RATE_LIMITS_LEVEL = 18
 """Feature level that adds a VM's limits for disk I/O and network rate."""
 SNAPSHOT_MIGRATION_LEVEL = 18

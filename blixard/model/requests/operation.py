@@ -7,7 +7,7 @@ tunnel is a TLS connection between the two nodes.
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.operation import Operation, ReplicaUse
+from blixard.model.operation import DataPathChoice, Operation, ReplicaUse
 
 
 class MigrateVmRequest(Value, frozen=True):
@@ -108,10 +108,12 @@ class MeasureVmRequest(Value, frozen=True):
     """Asks a VM's node for the VM's disk usage, and whether the VM can migrate live.
 
     If `probe_target` names a node, the VM's node also tests native TLS with that node.
+    `mib_per_second` is the bandwidth limit of the migration to that node.
     """
 
     name: str = ""
     probe_target: str = ""
+    mib_per_second: int = 0
 
 
 class ReplicaMeasurement(Value, frozen=True):
@@ -127,12 +129,14 @@ class MeasureVmReply(Value, frozen=True):
     `why_not_live` explains why the VM cannot migrate live; '' if it can, or if it is stopped.
     `why_not_native` explains why native TLS with `probe_target` is impossible; '' if it works.
     `replicas` lists the replicas that a migration might use.
+    `data_path` is what a migration to `probe_target` would use; None from version 0.13.0.
     """
 
     disk_bytes: int = 0
     why_not_live: str = ""
     why_not_native: str = ""
     replicas: tuple[ReplicaMeasurement, ...] = ()
+    data_path: DataPathChoice | None = None
 
     def replica_use(self, node: str) -> ReplicaUse | None:
         """Return how a migration to `node` would use the replica there; None if not measured."""

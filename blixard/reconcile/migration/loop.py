@@ -18,11 +18,18 @@ from rpds import HashTrieMap
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationRecord, OperationState, ReplicaUse
+from blixard.model.operation import (
+    DataPath,
+    DataPathChoice,
+    OperationRecord,
+    OperationState,
+    ReplicaUse,
+)
 from blixard.model.replicated.commands import TidyOperation
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
-from blixard.reconcile.migration.data_path import probe_native
+from blixard.reconcile.migration.data_path import Probed, probe_native, start_early_probe
+from blixard.reconcile.migration.early_probe import EarlyProbe
 from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
 from blixard.reconcile.migration.plan import (
@@ -100,13 +107,15 @@ class MigrationLoop:
         """
         return encode(self._ports.require_native_tls().answer_probe(source))
 
-    async def native_blocker(self, uuid: str, target: str) -> str:
-        """Return why a VM could not migrate to `target` with native TLS now; '' if it could."""
+    async def plan_data_path(
+        self, uuid: str, target: str, mib_per_second: int = 0
+    ) -> DataPathChoice:
+        """Return the data path that a local VM's live migration to `target` would use now."""
         try:
-            await probe_native(self._ports, uuid, target)
+            probed = await probe_native(self._ports, uuid, target, mib_per_second=mib_per_second)
         except BlixardError as error:
-            return error.message
-        return ""
+            return DataPathChoice(path=DataPath.TUNNEL, reason=error.message)
+        return probed.choice
 
     async def replica_use(self, vm: VmRecord, replica: StandbyRecord) -> ReplicaUse:
         """Return how a migration of a local VM would use one of its complete replicas now."""
@@ -166,9 +175,10 @@ class _Participant:
         self._has_slot = False
         self._failures = 0
         self.target = MigrationTarget(ports)
+        self._early_probe = EarlyProbe[Probed]()
         self._task = spawn(self._run(), name=f"operation {operation_id}", on_failure=on_failure)
         self._prestart_task = spawn(
-            self._prestart_tunnel(), name=f"operation {operation_id}", on_failure=on_failure
+            self._prestart(), name=f"operation {operation_id}", on_failure=on_failure
         )
 
     @property
@@ -193,13 +203,15 @@ class _Participant:
         """Stop between steps."""
         tasks = {self._task, self._prestart_task}
         await cancel_and_wait_all(tasks)
+        await self._early_probe.close()
         await self.target.close()
         self._release_slot()
 
-    async def _prestart_tunnel(self) -> None:
-        """Start the process that tunnels the migration's data while the target prepares."""
+    async def _prestart(self) -> None:
+        """Start the source's probe and the tunnel's process while the target prepares."""
         operation, _ = self._current_records()
         if operation is not None and operation.state is OperationState.PREPARING:
+            start_early_probe(self._ports, operation, self._early_probe)
             with suppress(BlixardError):  # Any error is reported when the tunnel is opened.
                 await self._ports.tunnels.prestart()
 
@@ -292,7 +304,12 @@ class _Participant:
             )
         elif step is Step.SEND and not await wait_for_local_image(self._ports, operation, vm):
             await MigrationSource(
-                self._ports, operation, vm, wakeup=self._wakeup, on_failure=self._on_failure
+                self._ports,
+                operation,
+                vm,
+                wakeup=self._wakeup,
+                early_probe=self._early_probe,
+                on_failure=self._on_failure,
             ).run()
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Literal, Protocol, TypeVar
 
 import msgspec
 
@@ -15,7 +15,7 @@ from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.tunnel_offer import TunnelOffer
-from blixard.model.operation import DataPath, OperationRecord
+from blixard.model.operation import DataPath
 from blixard.reconcile.ports import ReconcilePorts
 
 MessageT = TypeVar("MessageT", bound=msgspec.Struct)
@@ -48,6 +48,7 @@ class MigrationPorts:
     interface. `concurrency` limits concurrent incoming migrations. An incoming migration also waits
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
+    `compression` is the setting ``migration.compression``.
     `stop_timeout_seconds` is how long a guest may take to shut down if it is stopped for the
     migration and restarted on the target. `on_attempt` is called with the data path of each
     outgoing attempt. `now_ms` returns Unix time.
@@ -62,13 +63,14 @@ class MigrationPorts:
     cluster_concurrency: int = 0
     stop_timeout_seconds: int = 60
     mib_per_second: int = 0
+    compression: Literal["auto", "always", "never"] = "auto"
     native_tls: NativeTls | None = None
     on_attempt: Callable[[DataPath], None] = lambda _: None
     now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
 
-    def bandwidth_limit(self, operation: OperationRecord) -> int:
-        """Return the lower of the migration's and this node's limit in MiB/s; 0 for no limit."""
-        return min(filter(None, (operation.mib_per_second, self.mib_per_second)), default=0)
+    def bandwidth_limit(self, requested: int) -> int:
+        """Return the lower of a migration's and this node's limit in MiB/s; 0 for no limit."""
+        return min(filter(None, (requested, self.mib_per_second)), default=0)
 
     def require_native_tls(self) -> NativeTls:
         """Return `native_tls`. Raise `unavailable_error` if this node does not support it."""

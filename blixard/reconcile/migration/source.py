@@ -37,7 +37,8 @@ from blixard.model.operation import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.ceph_fencing import prepare_new_clients
-from blixard.reconcile.migration.data_path import Connection, connect
+from blixard.reconcile.migration.data_path import Connection, Probed, connect
+from blixard.reconcile.migration.early_probe import EarlyProbe
 from blixard.reconcile.migration.plan import abort_reason, aborted_state
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.progress import TransferProgress
@@ -96,12 +97,14 @@ class MigrationSource:
         vm: VmRecord,
         *,
         wakeup: asyncio.Event,
+        early_probe: EarlyProbe[Probed],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
         self._operation = operation
         self._vm = vm
         self._wakeup = wakeup
+        self._early_probe = early_probe
         self._on_failure = on_failure
         self._progress = TransferProgress()
         self._data_path: DataPathChoice | UnsetType = UNSET
@@ -162,7 +165,9 @@ class MigrationSource:
             if not await changes.split(self._wait_for_abort_request):
                 return
             async with AsyncExitStack() as stack:
-                connection = await connect(self._ports, self._operation, stack, self._on_chosen)
+                connection = await connect(
+                    self._ports, self._operation, stack, self._on_chosen, self._early_probe
+                )
                 sent = await self._send(connection)
         except BlixardError as error:
             if self._has_left or not await self._has_domain():
@@ -220,7 +225,11 @@ class MigrationSource:
         self._data_path = choice
         self._ports.on_attempt(choice.path)
         _log.info(
-            "sending the VM", vm=self._vm.name, data_path=choice.path.value, reason=choice.reason
+            "sending the VM",
+            vm=self._vm.name,
+            data_path=choice.path.value,
+            reason=choice.reason,
+            compression=choice.compression or "none",
         )
 
     async def _advance(
@@ -413,7 +422,7 @@ class MigrationSource:
 
     def _limits(self, *, may_switch: bool) -> MigrationLimits:
         return MigrationLimits(
-            mib_per_second=self._ports.bandwidth_limit(self._operation),
+            mib_per_second=self._ports.bandwidth_limit(self._operation.mib_per_second),
             downtime_ms=DOWNTIME_MS if may_switch else 0,
         )
 

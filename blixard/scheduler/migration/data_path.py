@@ -24,6 +24,8 @@ TLS without multifd is unsafe too, so an older QEMU always uses the tunnel.
 """
 _CHANNEL_MIB_PER_SECOND = 256
 """About the rate that one core can send with QEMU's TLS."""
+_COMPRESSED_CHANNEL_MIB_PER_SECOND = 64
+"""About the rate that one core can send if it also compresses, counted after compression."""
 
 
 def tunnel_reason(state: ClusterState, migration: OperationRecord) -> str:
@@ -43,7 +45,7 @@ def tunnel_reason(state: ClusterState, migration: OperationRecord) -> str:
     )
 
 
-def limit_channels(channels: int, mib_per_second: int) -> int:
+def limit_channels(channels: int, mib_per_second: int, *, compressed: bool = False) -> int:
     """Return how many of the connections a migration with this bandwidth limit may use.
 
     Each parallel connection lets QEMU exceed the limit by about 5 MiB/s, so a migration uses only
@@ -51,7 +53,8 @@ def limit_channels(channels: int, mib_per_second: int) -> int:
 
     :param mib_per_second: 0 for no limit.
     """
-    return min(channels, -(-mib_per_second // _CHANNEL_MIB_PER_SECOND) or channels)
+    channel_rate = _COMPRESSED_CHANNEL_MIB_PER_SECOND if compressed else _CHANNEL_MIB_PER_SECOND
+    return min(channels, -(-mib_per_second // channel_rate) or channels)
 
 
 def channels_blocker(state: ClusterState, source: str, target: str) -> str:

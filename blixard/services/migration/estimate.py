@@ -92,26 +92,32 @@ async def with_data_path(node_ctx: NodeContext, migration: OperationRecord) -> O
     """
     if not (reason := tunnel_reason(node_ctx.state, migration)):
         vm = node_ctx.state.vms.get(migration.vm)
-        reply = None if vm is None else await _request_measurement(node_ctx, vm, migration.target)
+        reply = None if vm is None else await _request_measurement(node_ctx, vm, migration)
         if reply is None:
             return migration
+        if reply.data_path is not None:
+            return replace(migration, data_path=reply.data_path)
         reason = reply.why_not_native
     path = DataPath.TUNNEL if reason else DataPath.NATIVE
     return replace(migration, data_path=DataPathChoice(path=path, reason=reason))
 
 
 async def _request_measurement(
-    node_ctx: NodeContext, vm: VmRecord, probe_target: str = ""
+    node_ctx: NodeContext, vm: VmRecord, migration: OperationRecord | None = None
 ) -> r.MeasureVmReply | None:
-    """Query the VM's node.
+    """Query the VM's node. With `migration`, the node also probes the data path to the target.
 
     :raises BlixardError: only if the guest's QEMU process hangs.
     """
+    request = r.MeasureVmRequest(name=vm.name)
+    if migration is not None:
+        request = replace(
+            request, probe_target=migration.target, mib_per_second=migration.mib_per_second
+        )
     try:
         async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
             if vm.node == node_ctx.node:
-                return await _measure_local_vm(node_ctx, vm, probe_target)
-            request = r.MeasureVmRequest(name=vm.name, probe_target=probe_target)
+                return await _measure_local_vm(node_ctx, vm, request)
             reply = await node_ctx.call_peer(vm.node, request)
             assert isinstance(reply, r.MeasureVmReply)
             return reply
@@ -164,11 +170,11 @@ async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.Measure
     node_ctx, vm = ctx.node_ctx, ctx.node_ctx.vm(request.name)
     if vm.node != node_ctx.node:
         raise BlixardError(Code.UNAVAILABLE, f"VM {vm.name} is on node {vm.node}")
-    return await _measure_local_vm(node_ctx, vm, request.probe_target)
+    return await _measure_local_vm(node_ctx, vm, request)
 
 
 async def _measure_local_vm(
-    node_ctx: NodeContext, vm: VmRecord, probe_target: str
+    node_ctx: NodeContext, vm: VmRecord, request: r.MeasureVmRequest
 ) -> r.MeasureVmReply:
     directory = node_ctx.vm_directory(vm.uuid)
     may_hang = pools.node_blocker(node_ctx.state, vm, vm.node)
@@ -188,10 +194,11 @@ async def _measure_local_vm(
         why_not_live=blocker or _snapshot_blocker(node_ctx.state, vm),
         replicas=tuple(replicas),
     )
-    if not probe_target:
+    if not request.probe_target:
         return reply
-    reason = await node_ctx.guest_ports().migrations.native_blocker(vm.uuid, probe_target)
-    return replace(reply, why_not_native=reason)
+    migrations = node_ctx.guest_ports().migrations
+    choice = await migrations.plan_data_path(vm.uuid, request.probe_target, request.mib_per_second)
+    return replace(reply, why_not_native=choice.reason, data_path=choice)
 
 
 def _snapshot_blocker(state: ClusterState, vm: VmRecord) -> str:

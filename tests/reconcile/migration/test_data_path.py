@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 from msgspec import UNSET, msgpack
 from msgspec.structs import replace
 
+from blixard.daemon.migration import link_rate
+from blixard.hypervisor.contract.migration import NativeEndpoint
 from blixard.hypervisor.contract.native_tls import NativeRequest
 from blixard.hypervisor.host import migration_sockets
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import DataPath, DataPathChoice, OperationRecord, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRecord
+from blixard.reconcile.migration import data_path
 from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts
@@ -29,6 +33,8 @@ NATIVE = DataPathChoice(path=DataPath.NATIVE)
 
 @pytest.fixture
 async def nodes(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[dict[str, NativeNode]]:
+    # A busy test machine could make loopback look slow.
+    monkeypatch.setattr(link_rate, "BURST_BYTES", 0)
     with short_directory() as root:
         monkeypatch.setattr(migration_sockets, "ROOT", root)
         members: dict[str, MemberRecord] = {}
@@ -70,7 +76,7 @@ async def test_migrations_in_opposite_directions_both_use_native_tls(
 ) -> None:
     vm = await hosts.vm("web1", node="n1")
     await hosts.vm("web2", node="n2")
-    assert await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2") == ""
+    assert await hosts["n1"].migration_loop.plan_data_path(vm.uuid, "n2") == NATIVE
     operations = await asyncio.gather(migrate(hosts, "n2"), migrate(hosts, "n1", "web2"))
     assert [(operation.data_path, operation.attempts) for operation in operations] == [
         (NATIVE, UNSET)
@@ -82,7 +88,7 @@ async def test_host_that_is_not_set_up_uses_the_tunnel_in_both_directions(
 ) -> None:
     vm = await hosts.vm()
     nodes["n2"].directory.qemu_conf.write_text("")
-    planned = await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2")
+    planned = (await hosts["n1"].migration_loop.plan_data_path(vm.uuid, "n2")).reason
     assert planned.startswith("node n2 is not set up for native TLS: ")
     for target in ("n2", "n1"):
         operation = await migrate(hosts, target)
@@ -99,7 +105,7 @@ async def test_old_qemu_uses_the_tunnel_in_both_directions(hosts: Hosts) -> None
 async def test_guest_that_predates_a_qemu_upgrade_uses_the_tunnel_once(hosts: Hosts) -> None:
     vm = await hosts.vm()
     hosts["n1"].backend.faults.runs_old_qemu = lambda _: True
-    planned = await hosts["n1"].migration_loop.native_blocker(vm.uuid, "n2")
+    planned = (await hosts["n1"].migration_loop.plan_data_path(vm.uuid, "n2")).reason
     assert planned.startswith("the guest still runs in QEMU 7")
     assert fallback_reason(await migrate(hosts, "n2")) == planned
     assert (await migrate(hosts, "n1")).data_path == NATIVE
@@ -144,3 +150,76 @@ async def test_offline_migration_and_older_nodes_use_the_tunnel(hosts: Hosts) ->
     assert tunnel_reason(hosts.state, live) == ""
     older = replace(hosts.state, level=c.DATA_PATH_LEVEL - 1)
     assert tunnel_reason(older, live).startswith("not all nodes of the cluster run a version")
+
+
+def record_endpoints(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch, *, has_zstd: bool = True
+) -> list[NativeEndpoint]:
+    """Return a list that receives the endpoint of each attempt from n1."""
+    endpoints, send = list[NativeEndpoint](), hosts["n1"].backend.send
+
+    async def recording_send(*arguments: object, native: NativeEndpoint, **options: object) -> bool:
+        endpoints.append(native)
+        if native.compressed_mib_per_second and not has_zstd:
+            raise BlixardError(Code.UNAVAILABLE, "Unsupported compression method 'zstd'")
+        return await send(*arguments, native=native, **options)  # type: ignore[arg-type]
+
+    monkeypatch.setattr(hosts["n1"].backend, "send", recording_send)
+    return endpoints
+
+
+@pytest.fixture
+def measurements(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Makes every link measure 50 MiB/s. Receives an element for each measurement."""
+    rates = list[int]()
+
+    async def measure(_writer: asyncio.StreamWriter) -> int:
+        rates.append(50)
+        return 50
+
+    monkeypatch.setattr(link_rate, "measure", measure)
+    return rates
+
+
+async def test_slow_link_is_measured_once_and_compresses_as_planned(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch, measurements: list[int]
+) -> None:
+    vm = await hosts.vm()
+    endpoints = record_endpoints(hosts, monkeypatch)
+    planned = await hosts["n1"].migration_loop.plan_data_path(vm.uuid, "n2")
+    assert planned == replace(
+        NATIVE, compression="zstd", compression_reason="the link carries about 50 MiB/s"
+    )
+    assert (await migrate(hosts, "n2")).data_path == planned
+    assert [endpoint.compressed_mib_per_second for endpoint in endpoints] == measurements == [50]
+
+
+@pytest.mark.usefixtures("measurements")
+async def test_failed_attempt_with_compression_is_repeated_without(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await hosts.vm()
+    endpoints = record_endpoints(hosts, monkeypatch, has_zstd=False)
+    operation = await migrate(hosts, "n2")
+    assert [endpoint.compressed_mib_per_second for endpoint in endpoints] == [50, 0]
+    assert operation.data_path is not UNSET
+    assert (operation.data_path.path, operation.data_path.compression) == (DataPath.NATIVE, UNSET)
+
+
+async def test_plan_says_why_a_limited_migration_is_not_compressed(
+    hosts: Hosts, nodes: dict[str, NativeNode], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    vm = await hosts.vm()
+    plan = partial(hosts["n1"].migration_loop.plan_data_path, vm.uuid, "n2", 20)
+    assert (await plan()).compression == "zstd"
+    never = replace(nodes["n2"].settings.migration, compression="never")
+    monkeypatch.setattr(
+        nodes["n2"].native, "_settings", replace(nodes["n2"].settings, migration=never)
+    )
+    reason = 'node n2 has migration.compression = "never"'
+    assert await plan() == replace(NATIVE, compression_reason=reason)
+    set_qemu_version(hosts, "n2", "9.2.0")
+    reason = "node n2 has no QEMU 10.0, which compression needs"
+    assert await plan() == replace(NATIVE, compression_reason=reason)
+    monkeypatch.setattr(data_path, "COMPRESSION_LEVEL", hosts.state.level + 1)
+    assert await plan() == NATIVE, "an older node could not decode the reason"

@@ -16,6 +16,7 @@ import libvirt_qemu
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import (
+    COMPRESSION,
     MigrationSockets,
     NativeEndpoint,
     TargetLayout,
@@ -64,6 +65,8 @@ _PAUSED_FOR_MIGRATION = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MI
 _MIGRATED_AWAY = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
 _STILL_PAUSED_TEXT = "paused due to previous migration"
 """QEMU's error text for a guest that was already paused before a migration that failed."""
+_NO_COMPRESSION_TEXT = "Unsupported compression method"
+"""The error text of libvirt before 9.4, which does not know zstd."""
 _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
 
@@ -112,6 +115,9 @@ def migrate(
     try:
         domain.migrateToURI3(target, parameters, flags)
     except libvirt.libvirtError as error:
+        if _NO_COMPRESSION_TEXT in str(error):  # the next attempt does not compress
+            message = f"libvirt cannot compress the memory of domain {uuid}: {error}"
+            raise BlixardError(Code.UNAVAILABLE, message) from error
         if _STILL_PAUSED_TEXT not in str(error):
             raise
         # QEMU still considers the guest paused by an earlier migration. Only a resume clears that
@@ -146,7 +152,11 @@ def data_path_options(
     }
     # Use multifd even for one channel. Otherwise the memory travels on the main connection, which
     # two threads of QEMU share, and a TLS key update after about 64 GB can crash QEMU.
-    return parameters, libvirt.VIR_MIGRATE_TLS | libvirt.VIR_MIGRATE_PARALLEL
+    flags = libvirt.VIR_MIGRATE_TLS | libvirt.VIR_MIGRATE_PARALLEL
+    if native.compressed_mib_per_second:
+        parameters[libvirt.VIR_MIGRATE_PARAM_COMPRESSION] = COMPRESSION
+        flags |= libvirt.VIR_MIGRATE_COMPRESSED
+    return parameters, flags
 
 
 def change_limits(connect: Any, /, *, uuid: str, limits: QemuLimits) -> None:

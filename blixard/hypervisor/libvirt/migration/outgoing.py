@@ -35,6 +35,7 @@ from blixard.hypervisor.libvirt.migration import (
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration import live as migration
 from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineSender
+from blixard.hypervisor.libvirt.migration.progress import MIB, Workload
 from blixard.hypervisor.libvirt.migration.source import LiveSender
 from blixard.model.errors import BlixardError, Code
 
@@ -146,7 +147,7 @@ class OutgoingMigrations:
         native: NativeEndpoint | None,
         on_left: Callable[[], None],
     ) -> bool:
-        metadata = await self._call("list the snapshots", uuid, snapshots.read_metadata)
+        metadata, files = await self._call("list the snapshots and volumes", uuid, _list_files)
         with_snapshots = bool(metadata.snapshots) and layout.accepts_snapshots
         if with_snapshots:
             notes = msgspec.msgpack.encode(offline_files.relocate_metadata(metadata, layout))
@@ -154,7 +155,6 @@ class OutgoingMigrations:
             files = await run_uninterrupted(freeze)
         else:
             notes = b""
-            files = await self._call("list the volumes", uuid, offline_files.read_only_volumes)
         progress = _CombinedProgress(on_progress)
         if files or notes:
             offline_sender = OfflineSender(current_limits(), progress.on_files)
@@ -164,17 +164,12 @@ class OutgoingMigrations:
         if with_snapshots:
             set_aside = partial(snapshots.set_aside, metadata=metadata)
             await run_uninterrupted(self._call("set aside the snapshots", uuid, set_aside))
-        find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
-        log = await self._client.guest_pool.call(f"find the console log of domain {uuid}", find_log)
-        inspect = partial(migration_limits.inspect_workload, uuid=uuid, owner=self._client.owner)
-        workload = await self._client.guest_pool.call(
-            f"inspect the disks of domain {uuid}", inspect
-        )
-        find_name = partial(migration.domain_name, uuid=uuid, owner=self._client.owner)
-        name = await self._client.connection.call(f"look up domain {uuid}", find_name)
+        log, name, workload, has_rbd = await self._call("inspect the devices", uuid, _inspect_guest)
+        if native is not None:
+            workload = workload._replace(compressed_bps=native.compressed_mib_per_second * MIB)
         # A killed QEMU keeps the locks of its RBD images for 30 s, and the guest's first write on
         # the target would wait that long. Let libvirt end such a process in an orderly way.
-        may_kill = not await self._call("list the disks", uuid, has_rbd_disk)
+        may_kill = not has_rbd
         kill_when_confirmed = partial(confirmation.kill_when_confirmed, name, uuid)
         sender = LiveSender(
             self._client.uri,
@@ -274,6 +269,29 @@ class _CombinedProgress:
             self._file_bytes + size for size in (progress.bytes_done, progress.bytes_total)
         )
         self._on_progress(replace(progress, bytes_done=done, bytes_total=total))
+
+
+def _list_files(
+    connect: Any, /, *, uuid: str, owner: str
+) -> tuple[offline_files.DomainMetadata, dict[str, Path]]:
+    """Return the snapshots' metadata and the read-only volumes. See `_inspect_guest`."""
+    return (
+        snapshots.read_metadata(connect, uuid=uuid, owner=owner),
+        offline_files.read_only_volumes(connect, uuid=uuid, owner=owner),
+    )
+
+
+def _inspect_guest(connect: Any, /, *, uuid: str, owner: str) -> tuple[str, str, Workload, bool]:
+    """Return the console log, the domain's name, the workload, and whether a disk is on RBD.
+
+    The queries share one call, because each call opens a new connection to libvirt.
+    """
+    return (
+        migration.console_log(connect, uuid=uuid, owner=owner),
+        migration.domain_name(connect, uuid=uuid, owner=owner),
+        migration_limits.inspect_workload(connect, uuid=uuid, owner=owner),
+        has_rbd_disk(connect, uuid=uuid, owner=owner),
+    )
 
 
 async def _do_nothing() -> None:

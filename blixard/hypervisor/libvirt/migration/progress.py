@@ -38,6 +38,9 @@ QEMU counts dirty bitmaps as data that is still to be sent. The amount for each 
 virtual size divided by this number.
 """
 
+_ZERO_PAGE_BYTES = 8
+"""QEMU sends only the address of a page that is all zeros."""
+
 
 class Workload(NamedTuple):
     """The properties of a guest that determine the limits of its live migration.
@@ -46,11 +49,15 @@ class Workload(NamedTuple):
     :param bitmap_bytes: what QEMU counts as pending for the dirty bitmaps of those disks.
     :param accepts_rate: whether QEMU can be told which rate to assume for the switchover (8.2 and
         later). Older QEMU versions use the rate of the last 100 ms.
+    :param compressed_bps: the rate to assume for compressed memory, counted before compression; 0
+        if the memory is not compressed. QEMU measures its rate after compression, and would
+        throttle a guest whose memory compresses well instead of switching over.
     """
 
     disks: int = 1
     bitmap_bytes: int = 0
     accepts_rate: bool = False
+    compressed_bps: int = 0
 
 
 class QemuLimits(NamedTuple):
@@ -86,11 +93,19 @@ class JobStats(msgspec.Struct, frozen=True, kw_only=True):
     memory_total: int = 0
     memory_processed: int = 0
     memory_remaining: int = 0
+    memory_normal_bytes: int = 0
+    memory_constant: int = 0
     memory_bps: int = 0
     memory_dirty_rate: int = 0
     memory_page_size: int = 0
     memory_iteration: int = 0
     downtime: int = 0
+
+    @property
+    def bytes_done(self) -> int:
+        """The bytes sent so far. Compressed memory counts in full, as the remaining memory does."""
+        uncompressed = self.memory_normal_bytes + self.memory_constant * _ZERO_PAGE_BYTES
+        return self.disk_processed + max(self.memory_processed, uncompressed)
 
 
 def parse_job_stats(stats: Mapping[str, object]) -> JobStats:
@@ -107,12 +122,12 @@ def compute_progress(
     :param memory_bytes: the estimate for the guest's memory until the memory phase starts.
     :param in_switchover: whether the guest is paused for the switchover.
     """
-    done = stats.disk_processed + stats.memory_processed
+    done = stats.bytes_done
     remaining = stats.disk_remaining + (
         stats.memory_remaining if stats.memory_total else memory_bytes
     )
     elapsed_ms = stats.time_elapsed - previous.time_elapsed
-    new_bytes = done - previous.disk_processed - previous.memory_processed
+    new_bytes = done - previous.bytes_done
     return MigrationProgress(
         stage=_stage(stats, in_switchover=in_switchover),
         bytes_done=done,
@@ -157,13 +172,18 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         if not self.downtime_ms and (stats.disk_total or stats.memory_total):
             return NO_SWITCHOVER._replace(assumed_bps=measured)
         speed = self.requested_limits.mib_per_second
+        default = (
+            self.workload.compressed_bps
+            if self.workload.accepts_rate and self.downtime_ms
+            else measured
+        )
         if not stats.memory_total:
             # Divide the rate limit among the disks, because libvirt applies the limit to each disk
             # separately. libvirt reads that limit only once, when the migration starts.
             per_disk = speed and max(1, speed // self.workload.disks)
-            return QemuLimits(per_disk, self.downtime_ms or NO_SWITCHOVER.downtime_ms, measured)
+            return QemuLimits(per_disk, self.downtime_ms or NO_SWITCHOVER.downtime_ms, default)
         if not self.workload.bitmap_bytes:
-            return QemuLimits(speed, self.downtime_ms, measured)
+            return QemuLimits(speed, self.downtime_ms, default)
         # QEMU switches when pending bytes < rate * downtime limit. The bitmaps count as pending
         # until the switchover, although they take almost no time to send. Raise the limit by the
         # time that QEMU expects the bitmaps to take.
@@ -183,7 +203,8 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         """
         converged = stats.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
         rate = stats.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
-        return max(rate, self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS, 1)
+        lowest = self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS
+        return max(rate, self.workload.compressed_bps, lowest, 1)
 
     def with_limits(self, limits: MigrationLimits, stats: JobStats) -> DowntimePolicy:
         """Return a copy with new limits, and restart the steps."""

@@ -31,8 +31,12 @@ export const STEP_NAMES = {
  */
 export function dataPathFact({ way, data_path }) {
   if (way !== "live" || !data_path) return false;
-  if (data_path.path === "native") return ["Data path", "Native TLS"];
-  return ["Data path", html`Tunnel<div class="muted small">${errorText({ message: data_path.reason })}</div>`];
+  const isNative = data_path.path === "native";
+  const message = isNative ? data_path.compression_reason : data_path.reason;
+  if (isNative && !message) return ["Data path", "Native TLS"];
+  const memory = data_path.compression ? `compressed with ${data_path.compression}` : "not compressed";
+  const name = isNative ? `Native TLS, memory ${memory}` : "Tunnel";
+  return ["Data path", html`${name}<div class="muted small">${errorText({ message: message ?? "" })}</div>`];
 }
 
 /** @param {{items: {icon?: string, tone?: string, text: Children}[]}} props */

@@ -224,3 +224,19 @@ def test_convergence_error_explains_the_rates_and_downtime():
     assert not DowntimePolicy(requested_limits=MigrationLimits(downtime_ms=0)).convergence_error(
         busy
     )
+
+
+def test_compressed_memory_counts_in_full() -> None:
+    stats = parse_job_stats({**MEMORY, "memory_normal_bytes": 3 * MIB})
+    progress = compute_progress(stats, parse_job_stats(MEMORY), memory_bytes=0, in_switchover=False)
+    assert progress.bytes_done == 11 * MIB
+    assert replace(stats, memory_constant=100).bytes_done > stats.bytes_done, "zeros are progress"
+
+
+def test_compression_sets_the_assumed_rate_unless_the_switchover_is_forbidden() -> None:
+    workload, stats = Workload(accepts_rate=True, compressed_bps=GIB), parse_job_stats(MEMORY)
+    policy = DowntimePolicy(requested_limits=MigrationLimits(downtime_ms=50), workload=workload)
+    assert policy.qemu_limits(stats) == policy.qemu_limits(JobStats()) == QemuLimits(0, 50, GIB)
+    forbidden = policy.with_limits(MigrationLimits(downtime_ms=0), stats)
+    assert forbidden.qemu_limits(stats) == NO_SWITCHOVER._replace(assumed_bps=0)
+    assert forbidden.qemu_limits(JobStats()).assumed_bps == 0

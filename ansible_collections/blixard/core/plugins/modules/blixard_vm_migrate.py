@@ -147,6 +147,18 @@ operation:
           description: Why native TLS is not used. Empty if it is used.
           type: str
           sample: ""
+        compression:
+          description: The algorithm that compresses the memory.
+          returned: if the memory is compressed
+          type: str
+          sample: zstd
+          version_added: 0.16.0
+        compression_reason:
+          description: Why the memory is compressed, or why compression is wanted but impossible.
+          returned: if there is such a reason
+          type: str
+          sample: the link carries about 112 MiB/s
+          version_added: 0.16.0
     replica:
       description:
         - How the migration uses the VM's replica on the target.
