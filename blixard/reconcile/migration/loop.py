@@ -315,9 +315,12 @@ class _Participant:
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
         if await wait_for_verification(self._ports, operation, vm):
             return
+        if not self._has_slot and not self._slots.locked():
+            await self._slots.acquire()  # does not wait, so the state is still fresh
+            self._has_slot = True
         if not self._has_slot:
             message = f"queued behind other migrations to {operation.target}"
-            if self._slots.locked() and operation.message != message:
+            if operation.message != message:
                 await advance_migration(self._ports, operation, operation.state, message)
             with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
                 async with asyncio.timeout(SLOT_WAIT_SECONDS):
