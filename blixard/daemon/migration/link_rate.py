@@ -38,6 +38,8 @@ async def measure(writer: asyncio.StreamWriter) -> int:
     This function closes the connection.
     """
     connection = writer.get_extra_info("socket")
+    if connection is None:  # the target has already closed the connection
+        return 0
     try:
         # Otherwise the rest of the burst would compete with the migration for the link.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)

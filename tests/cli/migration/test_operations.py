@@ -12,10 +12,18 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
-from blixard.cli.views.operations import format_progress
+from blixard.cli.views.operations import format_data_path, format_progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.operation import Operation, OperationState, Progress, ReplicaUse
+from blixard.model.operation import (
+    DataPath,
+    DataPathChoice,
+    MigrationWay,
+    Operation,
+    OperationState,
+    Progress,
+    ReplicaUse,
+)
 from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
 from tests.support import replies
@@ -275,6 +283,19 @@ def test_progress_line_has_phase_bytes_rate_and_time() -> None:
     assert format_progress([UPDATES[1].operation]) == (
         "web1 → demo2  ██████░░░░░░░░░░░░░░░░░░  25 %  "
         "copies disks, 300.0 MiB of 1.2 GiB, 90.0 MiB/s, 10 s left"
+    )
+
+
+def test_data_path_says_why_the_memory_is_compressed_or_not() -> None:
+    def shown(**compression: str) -> str:
+        choice = DataPathChoice(path=DataPath.NATIVE, **compression)
+        operation = replace(UPDATES[1].operation, way=MigrationWay.LIVE, data_path=choice)
+        return format_data_path(operation)
+
+    assert shown() == "native TLS"
+    assert shown(compression_reason="old QEMU") == "native TLS, memory not compressed (old QEMU)"
+    assert shown(compression="zstd", compression_reason="slow link") == (
+        "native TLS, memory compressed with zstd (slow link)"
     )
 
 
