@@ -17,7 +17,6 @@ from bench.report import Progress, Target
 from tests.system.lab.moves import files_guest
 
 RATIO_MAX = 0.5
-ROUNDS = 5
 FILES_MIB = 800
 IMAGE = "bench-files:1"
 # The guest's kernel reports free pages in batches, a few seconds after they are freed. The dots
@@ -29,7 +28,7 @@ while :; do echo -n .; read -t 0.02 _; done
 
 
 def measure(
-    hosts: Hosts, memory_mib: int, progress: Progress
+    hosts: Hosts, memory_mib: int, rounds: int, progress: Progress
 ) -> tuple[dict[str, object], list[Target]]:
     """Return the figures and the target."""
     progress(f"starting two guests with {FILES_MIB} MiB of files")
@@ -44,6 +43,6 @@ def measure(
         made.callback(twin.close)
         vm.move()  # transfers the image while the link is still fast
         with hosts.limited_link():
-            costs = run_rounds("files", comparison.sides(vm, twin), ROUNDS, progress)
+            costs = run_rounds("files", comparison.sides(vm, twin), rounds, progress)
     target = comparison.target("files", costs, "duration", RATIO_MAX)
     return comparison.results("files", costs), [target]

@@ -47,14 +47,15 @@ _LIMITED_CASES = {"files": files.measure, "replica": replica.measure}
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES)) -> Report:
     """Run the benchmark."""
     rounds = 3 if quick else 7
-    results: dict[str, object] = {"image_mb": IMAGE_MB}
+    limited_rounds = 2 if quick else 3  # the link sets the pace, so the times vary little
+    results: dict[str, object] = {"image_mb": IMAGE_MB, "runs_on_limited_link": limited_rounds}
     targets: list[Target] = []
     try:
         with two_hosts(progress, IMAGE_MB) as hosts:
             versions = hosts.versions
             for case in filter(cases.__contains__, CASES):
                 case_results, case_targets = (
-                    _LIMITED_CASES[case](hosts, CASES[case], progress)
+                    _LIMITED_CASES[case](hosts, CASES[case], limited_rounds, progress)
                     if case in _LIMITED_CASES
                     else _measure(hosts, case, rounds, progress)
                 )

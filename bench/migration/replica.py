@@ -28,7 +28,6 @@ from blixard.model.vm import VmSpec
 from tests.support.waiting import wait_until
 
 RATIO_MAX = 0.25
-ROUNDS = 3
 WRITTEN_MIB, CHANGED_MIB = 2048, 32
 DISK_MIB = 2304
 
@@ -38,7 +37,7 @@ class _LargeVirshGuest(VirshGuest):
 
 
 def measure(
-    hosts: Hosts, memory_mib: int, progress: Progress
+    hosts: Hosts, memory_mib: int, rounds: int, progress: Progress
 ) -> tuple[dict[str, object], list[Target]]:
     """Return the figures and the target."""
     with ExitStack() as made:
@@ -67,7 +66,7 @@ def measure(
 
         peers = {side: partial(move_twin, method) for side, method in comparison.PEERS.items()}
         with hosts.limited_link():
-            costs = run_rounds("replica", {OURS: move_vm, **peers}, ROUNDS, progress)
+            costs = run_rounds("replica", {OURS: move_vm, **peers}, rounds, progress)
     target = comparison.target("replica", costs, "duration", RATIO_MAX)
     return comparison.results("replica", costs), [target]
 
