@@ -398,6 +398,45 @@ releases:
         name: verify_report
         namespace: null
     release_date: '2026-12-31'
+  0.16.0:
+    changes:
+      minor_changes:
+      - blixard_backup - add ``detach``, which returns once the backup has started.
+      - blixard_backup, blixard_backup_info - ``store`` can name an S3 bucket, and
+        ``include`` accepts ``buckets``.
+      - blixard_backup_schedule - add ``drill``, which boots the backups at an interval.
+      - blixard_cluster - add ``balance_mode``, ``balance_threshold``, ``balance_moves_per_hour``
+        and ``by_load``.
+      - blixard_operation_info - add ``with_backups``.
+      - blixard_pool - add ``driver`` and the ``ceph_*`` options, which define an
+        RBD pool.
+      - blixard_vm, blixard_vms - add ``hardware_revision``.
+      - blixard_vm_migrate - return ``compression`` and ``compression_reason`` in
+        ``operation.data_path``.
+      - modules - warn if an empty string selects a default that permits more. This
+        applies to ``read_only`` of a disk, the rules in ``placement`` and ``keep``,
+        ``without_user_data``, ``without_nics``, and ``force`` for a file.
+      - node role - add ``blixard_backup_buckets``, which installs the endpoints and
+        credentials of S3 buckets.
+      - node role - add ``blixard_ceph``, which installs Ceph's client and QEMU's
+        RBD driver.
+      release_summary: RBD pools, off-site copies, restore drills, notifications and
+        load balancing.
+    fragments:
+    - 0.16.0.yml
+    - empty-defaults.yml
+    - offsite-copies.yml
+    modules:
+    - description: Check that a backup of a VM in a Blixard cluster boots
+      name: blixard_backup_drill
+      namespace: ''
+    - description: Manage a notification target of a Blixard cluster
+      name: blixard_notification_target
+      namespace: ''
+    - description: Manage the off\-site copy of a Blixard backup store
+      name: blixard_offsite_copy
+      namespace: ''
+    release_date: '2026-12-31'
   0.2.0:
     changes:
       minor_changes:
