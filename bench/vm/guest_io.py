@@ -170,7 +170,7 @@ class _Bench:
         for overlay in overlays.values():
             command = (*fill, "-c", str(size_bytes // step), overlay.path)
             subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-            fsync_path(Path(overlay.path))
+            _evict(Path(overlay.path))
         return {
             name: root_disk(overlays.get(name, overlays[OURS]), without)
             for name, without in variants.items()
@@ -187,6 +187,16 @@ class _Bench:
                 rates[name].append(variants[name]())
                 self.progress(f"{case}, {name}: {rates[name][-1]:.0f} per second")
         return rates
+
+
+def _evict(path: Path) -> None:
+    """Drop a file from the page cache, which a guest's writes bypass.
+
+    Each direct write would otherwise have to invalidate a cached page first.
+    """
+    fsync_path(path)
+    with path.open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _version(tool: str) -> str:
