@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from email.message import EmailMessage
 from email.utils import formatdate
@@ -51,6 +52,11 @@ async def send_mail(
         )
     except (aiosmtplib.SMTPException, OSError) as error:
         raise DeliveryError(_describe(error, password)) from None
+    finally:
+        # aiosmtplib uses asyncio.wait_for, which in Python 3.11 drops a cancellation that arrives
+        # together with a reply. The delivery loop would continue, and the daemon could not stop.
+        if (task := asyncio.current_task()) is not None and task.cancelling():
+            raise asyncio.CancelledError
     return f"the server has refused the recipients {', '.join(sorted(refused))}" if refused else ""
 
 
