@@ -12,6 +12,7 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"probe_mib_per_second":0}',
     b',"detach":false}',
     b',"with_backups":false}',
     b',"by_load":false}',

@@ -108,12 +108,12 @@ class MeasureVmRequest(Value, frozen=True):
     """Asks a VM's node for the VM's disk usage, and whether the VM can migrate live.
 
     If `probe_target` names a node, the VM's node also tests native TLS with that node.
-    `mib_per_second` is the bandwidth limit of the migration to that node.
+    `probe_mib_per_second` is the bandwidth limit of the migration to that node.
     """
 
     name: str = ""
     probe_target: str = ""
-    mib_per_second: int = 0
+    probe_mib_per_second: int = 0
 
 
 class ReplicaMeasurement(Value, frozen=True):

@@ -24,7 +24,7 @@ from blixard.model.operation import (
     Progress,
     ReplicaUse,
 )
-from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL
+from blixard.model.replicated.commands import COMPRESSION_LEVEL, SNAPSHOT_MIGRATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.operation import ReplicaMeasurement
 from blixard.model.vm import Power, SnapshotState
@@ -111,9 +111,9 @@ async def _request_measurement(
     """
     request = r.MeasureVmRequest(name=vm.name)
     if migration is not None:
-        request = replace(
-            request, probe_target=migration.target, mib_per_second=migration.mib_per_second
-        )
+        request = replace(request, probe_target=migration.target)
+        if node_ctx.state.level >= COMPRESSION_LEVEL:  # an older node may reject the field
+            request = replace(request, probe_mib_per_second=migration.mib_per_second)
     try:
         async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
             if vm.node == node_ctx.node:
@@ -197,7 +197,9 @@ async def _measure_local_vm(
     if not request.probe_target:
         return reply
     migrations = node_ctx.guest_ports().migrations
-    choice = await migrations.plan_data_path(vm.uuid, request.probe_target, request.mib_per_second)
+    choice = await migrations.plan_data_path(
+        vm.uuid, request.probe_target, request.probe_mib_per_second
+    )
     return replace(reply, why_not_native=choice.reason, data_path=choice)
 
 

@@ -35,7 +35,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.ListOperationsRequest: {"tenant", "page_size", "page_token", "with_backups"},
     r.CreateVmSnapshotRequest: {"disk_only"},
     r.AdmitMigrationRequest: {"native_tls"},
-    r.MeasureVmRequest: {"probe_target"},
+    r.MeasureVmRequest: {"probe_target", "probe_mib_per_second"},
     r.RestoreVmDiskRequest: {"pool", "detach"},
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},
     r.SetBackupScheduleRequest: {"expect_revision"},
