@@ -59,9 +59,9 @@ def full_disk_guest() -> str:
         raise Unable(f"{LIBVIRT_URI} cannot be opened")
     with daemon_environment(libvirt=LIBVIRT_URI, mounts={"data/vms": "size=1m,mode=711"}) as env:
         env.image(data=writing_boot_sector().ljust(BASE_BYTES, b"\0"))
-        env.client.create_vm(
-            VmSpec(name=_name(env), image="disk:1", memory_mib=32), power=Power.RUNNING
-        )
+        # With subclusters, each of the guest's writes allocates one page, which adds up to 2 MiB.
+        spec = VmSpec(name=_name(env), image="disk:1", memory_mib=32, disk_mib=32)
+        env.client.create_vm(spec, power=Power.RUNNING)
         vm = env.client.vm(_name(env))
         status = _until_state(env, vm, VmState.PAUSED)
         require("no space left" in status.message, f"the status lacks the reason: {status}")
