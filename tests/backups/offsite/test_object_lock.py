@@ -37,7 +37,7 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
     increment = old.copy()
     assert (increment.copied_backups, increment.backups) == (1, 2)
     assert increment.uploaded_bytes < 5 * BLOCK
-    keys = [key for key in bucket.object_keys() if "/work/" not in key]
+    keys = [key for key in bucket.object_keys() if "work" not in key.split("/")[1:-1]]
     assert min(map(bucket.locked_until, keys)) > time.time() + 4.9 * DAY
     stored = b"".join(map(bucket.read, keys))
     assert seeded_bytes((1, "volume"))[:64] not in stored
