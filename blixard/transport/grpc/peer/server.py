@@ -42,6 +42,8 @@ from blixard.transport.peer_streams import (
 
 _HANDLER_ATTRIBUTES = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 """The attributes of grpc.RpcMethodHandler that can hold its function, by streaming mode."""
+_CANCELLATION_SECONDS = 5.0
+"""How long `close` waits for cancelled calls. A call may be blocked on a disk that hangs."""
 
 
 class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
@@ -60,6 +62,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         self._api: Any = None
         self._certificate = ServerCertificate()
         self._server: Any = None
+        self._calls: set[asyncio.Task[Any]] = set()
         self._loop = asyncio.get_running_loop()
         self._stream_handlers: dict[str, StreamHandler] = {
             MESSAGES: self._serve_messages,
@@ -118,9 +121,16 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         self._handshakes.close()
         if self._server is not None:
             await self._server.stop(grace_seconds)
+        # grpc cancels the calls' tasks only after `stop` has returned. If the event loop ends
+        # before those tasks do, grpc logs a traceback for each call.
+        if self._calls:
+            await asyncio.wait(self._calls, timeout=_CANCELLATION_SECONDS)
 
     def service(self, details: Any) -> Any:
         """Return the handler for a path. Every handler checks membership first."""
+        if (call := asyncio.current_task()) is not None:
+            self._calls.add(call)
+            call.add_done_callback(self._calls.discard)
         path: str = details.method
         purpose = path.removeprefix(SERVICE)
         if purpose != path and purpose in PURPOSES:

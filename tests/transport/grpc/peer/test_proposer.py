@@ -114,3 +114,16 @@ async def test_cancelled_proposal_does_not_block_the_others() -> None:
         position = await node1.wire.propose(2, [b"last"])
         assert position.index == len(node2.engine.placed)
         assert node2.engine.placed[-1] == (b"last",)
+
+
+async def test_a_closed_node_leaves_no_task_of_an_open_stream() -> None:
+    """grpc logs a traceback for each such task when the event loop ends."""
+    net = Net()
+    async with net.node(1) as node1, asyncio.timeout(TIMEOUT_SECONDS):
+        async with net.node(2) as node2:
+            serving: list[asyncio.Task[object] | None] = []
+            node2.engine.before_place = lambda: serving.append(asyncio.current_task())
+            await node1.wire.propose(2, [b"x"])
+        (task,) = serving
+        assert task is not None
+        assert task.done()
