@@ -33,6 +33,21 @@ def spawn(
     return task
 
 
+async def run_as_task(work: Coroutine[Any, Any, T], *, name: str) -> T:
+    """Run ``work`` in its own task and return its result. The caller's cancellation is never lost.
+
+    A `TaskGroup` that is cancelled while a child fails raises only the child's error. A loop that
+    retries after that error would run forever, unless it runs each attempt with this function.
+    """
+    task = asyncio.get_running_loop().create_task(work, name=name)
+    try:
+        await asyncio.wait({task})
+    except asyncio.CancelledError:
+        await cancel_all(task)
+        raise
+    return task.result()
+
+
 async def cancel_and_wait(task: asyncio.Task[Any] | None) -> None:
     """Cancel a task, if given, and wait until it has ended. The task's error is not raised."""
     if task is not None:

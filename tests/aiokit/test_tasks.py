@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import gc
 
-from blixard.aiokit.tasks import spawn
+import pytest
+
+from blixard.aiokit.tasks import run_as_task, spawn
+from tests.support.tasks import start_task
 
 
 async def test_a_failure_is_reported_once_and_a_result_is_not() -> None:
@@ -51,3 +54,33 @@ async def test_running_task_is_not_garbage_collected() -> None:
     async with asyncio.timeout(60):
         while not done:
             await asyncio.sleep(0.001)
+
+
+async def test_run_as_task_returns_the_result_or_raises_the_error() -> None:
+    async def divide(divisor: int) -> float:
+        return 6 / divisor
+
+    assert await run_as_task(divide(2), name="divide") == 3
+    with pytest.raises(ZeroDivisionError):
+        await run_as_task(divide(0), name="divide")
+
+
+async def test_run_as_task_keeps_a_cancellation_that_a_task_group_loses() -> None:
+    started = asyncio.Event()
+
+    async def fail_when_cancelled() -> None:
+        started.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise OSError("the connection broke")
+
+    async def attempt() -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail_when_cancelled())
+
+    caller = start_task(run_as_task(attempt(), name="attempt"))
+    await started.wait()
+    caller.cancel()
+    await asyncio.wait([caller])
+    assert caller.cancelled()

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 
 import structlog
 
+from blixard.aiokit.tasks import run_as_task
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.etcd import messages as m
 from blixard.consensus.etcd.client import EtcdClient
@@ -134,10 +135,7 @@ class LeaseSession:
         """
         while True:
             try:
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(self._keep_alive(), name="etcd-lease")
-                    group.create_task(self._watch_election(group), name="etcd-presence")
-                    group.create_task(self._campaign(), name="etcd-election")
+                await run_as_task(self._hold_lease(), name="etcd-session")
             except* LeaseLost:
                 _log.warning("lost the etcd lease", node=self._name)
             finally:
@@ -183,6 +181,13 @@ class LeaseSession:
                 f"a node named {self._name} is already running on {other.host} (pid {other.pid}): "
                 "give each node a unique name",
             ) from None
+
+    async def _hold_lease(self) -> None:
+        """Take part in the election until the current lease is lost."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._keep_alive(), name="etcd-lease")
+            group.create_task(self._watch_election(group), name="etcd-presence")
+            group.create_task(self._campaign(), name="etcd-election")
 
     async def _keep_alive(self) -> None:
         while True:

@@ -14,7 +14,7 @@ import aiohttp
 import msgspec
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.tasks import cancel_and_wait, run_as_task, spawn
 from blixard.security.peer_id import PeerKey, id_of
 from blixard.transport.relay import dial, frames
 from blixard.transport.relay.frames import FrameError, FrameType
@@ -151,7 +151,7 @@ class RelayClient:
         backoff, restart_ends_at = settings.retry_seconds, 0.0
         while True:
             started_at = loop.time()
-            error = await self._run_connection()
+            error = await run_as_task(self._run_connection(), name="relay-connection")
             # A short-lived connection does not reset the backoff, to avoid a tight reconnect loop.
             was_stable = self.state.connected and loop.time() - started_at > backoff
             if was_stable or loop.time() < restart_ends_at:
