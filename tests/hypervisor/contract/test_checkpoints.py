@@ -174,6 +174,18 @@ async def test_export_is_a_point_in_time_and_yields_to_a_waiting_reader(
     assert waiting.result().root.extents == [Extent(BLOCK, 32 * BLOCK, zero=running)]
 
 
+async def test_guest_survives_pauses_during_an_export(host: Host) -> None:
+    """QEMU can abort in this situation if the disk has an I/O thread. See decision 118."""
+    domain = await defined(host, running=True)
+    await host.wait_booted(domain)
+    await write_as_guest(host, domain, BLOCK, 1, BLOCK)
+    async with host.backend.checkpoint(domain.uuid, chain="kept") as export:
+        for _ in range(50):
+            for change in (host.backend.pause, host.backend.resume):
+                data, _ = await asyncio.gather(export.root.read(BLOCK, BLOCK), change(domain.uuid))
+                assert data == b"\1" * BLOCK
+
+
 async def assert_export_ended(export: CheckpointExport) -> None:
     await export.stop_requested.wait()
     with pytest.raises(BlixardError) as refused:
