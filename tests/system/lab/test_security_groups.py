@@ -47,7 +47,14 @@ def env() -> Iterator[LabEnvironment]:
         web = VmSpec(name="web", image="tiny", memory_mib=160, nics=nics, labels={"role": "web"})
         client.create_vm(web, power=Power.RUNNING, on_node="node3")
         nics = (NicSpec(network="red", address=DB),)
-        db = VmSpec(name="db", image="tiny", memory_mib=160, nics=nics, security_groups=("db",))
+        db = VmSpec(
+            name="db",
+            image="tiny",
+            vcpus=2,  # so that the filtered interface has several queues
+            memory_mib=160,
+            nics=nics,
+            security_groups=("db",),
+        )
         client.create_vm(db, power=Power.STOPPED, on_node="node1")
         wait_for_boot(created, "web")
         shell(created, "web", PROBE)

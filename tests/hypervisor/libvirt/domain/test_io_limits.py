@@ -85,15 +85,18 @@ async def test_root_disk_and_hot_plugged_volume_share_the_limits(
     assert await rate(guest, "IOPS without a limit", 300, small) > limited_iops
 
 
+@pytest.mark.parametrize("vcpus", [1, 2], ids=["one queue", "two queues"])
 @pytest.mark.parametrize("direction", ["inbound", "outbound"])
 async def test_network_rate_stays_below_the_limit(
-    libvirt_host: LibvirtHost, domain: Domain, direction: str
+    libvirt_host: LibvirtHost, domain: Domain, direction: str, vcpus: int
 ):
     host, size_bytes = libvirt_host, 3_000_000
     nic = Nic(mac="52:54:00:bb:07:03", network="nat")
-    domain = replace(domain, nics=(nic,), io_limits=IoLimits(network_mbit_per_second=2))
+    limits = IoLimits(network_mbit_per_second=2)
+    domain = replace(domain, vcpus=vcpus, nics=(nic,), io_limits=limits)
     guest = await boot(host, domain)
     await shell(guest, "until ip address show dev eth0 | grep -q 'inet '; do sleep 0.1; done")
+    assert (await shell(guest, "ls /sys/class/net/eth0/queues")).count("tx-") == vcpus
     gateway = str(ip_network(host.networks.nat_subnet)[1])
     received = 0
 
