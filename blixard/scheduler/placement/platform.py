@@ -266,8 +266,8 @@ def live_migration_blocker(
     """Return why a VM cannot be live-migrated between two nodes; '' if it can.
 
     The message starts with the incompatible property: ``machine``, ``cpu`` or ``accelerator``. The
-    QEMU version is irrelevant, because a versioned machine type is identical in every QEMU that has
-    it.
+    QEMU version matters only for `_cores_blocker`, because a versioned machine type is identical in
+    every QEMU that has it.
     """
     if unreported := unreported_nodes((source, target)):
         return f"cpu: node {unreported[0]} has not reported its machine types and CPU features yet"
@@ -337,7 +337,27 @@ def _cpu_blocker(
     return (
         f"cpu: {target.name} cannot run {record.name}, because {mismatch}: use --offline"
         if mismatch
-        else ""
+        else _cores_blocker(record, source, target)
+    )
+
+
+def _cores_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
+    """Check a guest with a named CPU model whose socket has several cores.
+
+    QEMU 10 reports the CPU features ``ht`` and ``cmp_legacy`` for such a socket and QEMU 7 does
+    not, so libvirt would abort the migration. Only ``hyperv`` gives a guest cores with a machine
+    type that both versions have.
+    """
+    if not record.spec.hyperv or record.spec.most_vcpus < 2:
+        return ""
+    older, newer = sorted(
+        max(map(machine_version, node.machines), default=()) for node in (source, target)
+    )
+    if not (1,) < older < (8,) or newer < (10,):
+        return ""
+    return (
+        f"cpu: {record.name} has hyperv and several vCPUs, and libvirt cannot migrate such a guest "
+        f"between QEMU {older[0]} and QEMU {newer[0]}: use --offline"
     )
 
 

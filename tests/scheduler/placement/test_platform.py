@@ -240,3 +240,19 @@ def test_vm_is_kept_off_a_node_that_lacks_its_network_card() -> None:
     assert record_for_level(lacking, NIC_MODELS_LEVEL - 1).offer == OLD.offer
     restored, warnings = platforms.without_unavailable_models(cluster(lacking), imported.spec)
     assert (restored.nic_model, len(warnings)) == (NicModel.E1000E, 1)
+
+
+@pytest.mark.parametrize("size", [{"vcpus": 2}, {"vcpus": 1, "max_vcpus": 2}])
+def test_a_socket_with_cores_does_not_migrate_between_qemu_7_and_10(size: dict[str, Any]) -> None:
+    def blocker(source: NodeRecord, target: NodeRecord, **spec: Any) -> str:
+        record = replace(vm(1), spec=VmSpec(name="web1", **spec))
+        return platforms.live_migration_blocker(record, source, target, TABLE)
+
+    for source, target in ((OLD, NEW), (NEW, OLD)):
+        assert blocker(source, target, hyperv=True, **size) == (
+            "cpu: web1 has hyperv and several vCPUs, and libvirt cannot migrate such a guest "
+            "between QEMU 7 and QEMU 10: use --offline"
+        )
+        assert blocker(source, with_offer(source), hyperv=True, **size) == ""
+        assert blocker(source, target, hyperv=True, vcpus=1) == ""
+        assert blocker(source, target, **size) == ""

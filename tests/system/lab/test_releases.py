@@ -80,6 +80,18 @@ def test_guest_with_uefi_and_a_display_migrates_in_both_directions(
         migrate_via(env, name, other, source)
 
 
+def test_guest_with_several_cores_migrates_only_offline(
+    env: LabEnvironment, source: str, other: str
+) -> None:
+    client = env.client()
+    with running(env, source, VmSpec(name="cores", vcpus=2, hyperv=True)) as name:
+        with pytest.raises(BlixardError, match="between QEMU 7 and QEMU 10: use --offline"):
+            client.migrate_vm(name, other, force=True)
+        ended = client.wait_operation(client.migrate_vm(name, other, offline=True).id)
+        assert ended.state is OperationState.COMPLETED, ended.message
+        wait_until(lambda: not any(placement_problems(env, name)), f"{name} runs only on {other}")
+
+
 def test_hotplugged_devices_survive_migrations(
     env: LabEnvironment, source: str, other: str
 ) -> None:
