@@ -495,7 +495,7 @@ async def migrations(node: InProcessNode) -> None:
     ):
         await node.propose(body)
     await begin_migration(node, "goer", "00000002")
-    native = DataPathChoice(path=DataPath.NATIVE)
+    native = DataPathChoice(path=DataPath.NATIVE, compression="zstd", compression_reason="slow")
     for proposer, *steps in (
         ("n1", state.PREPARING, state.TRANSFERRING),
         ("n5", state.PREPARING, state.TRANSFERRING),
