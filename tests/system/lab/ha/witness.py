@@ -78,6 +78,8 @@ def _kill_at_each_step(cluster: HaCluster, guest: Guest) -> int:
     for step, is_reached in steps.items():
         _set_ha(cluster, guest, HaMode.NONE)
         wait_for(lambda: not instructions.exists() or not has_line("watchdog")(), "it is disarmed")
+        # Starts in quick succession would exceed systemd's start rate limit.
+        host.run("systemctl", "reset-failed", "blixardd")
         _set_ha(cluster, guest, HaMode.RESTART)
         wait_for(is_reached, step, poll_seconds=0.002)
         host.kill(DAEMON)
