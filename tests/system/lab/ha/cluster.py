@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
@@ -205,7 +206,9 @@ class HaCluster:
             except TimedOut:
                 raise TimedOut(f"{guest.name} did not fail over: {self.status(guest)}") from None
             last = [line for line in self.lines(guest) if line.host == guest.node][-1]
-            allowed = self.status(guest).max_loss_seconds + LEASE_SECONDS
+            # A case may just have killed the observer's daemon.
+            status = wait_for(partial(self.status, guest), "the observer responds")
+            allowed = status.max_loss_seconds + LEASE_SECONDS
             assert first.uptime == 1, f"{guest.name} did not boot on {first.host}"
             assert last.counter - first.counter < allowed, f"{guest.name} lost more than max_loss"
             firsts.append(first)
