@@ -58,8 +58,8 @@ class Sender:
             # Read the log's last index only once, because no other node can append while this node
             # is the appender.
             term.head = self._parse_head(await self._client.get(self._layout.head))
-            # `own_batch` may be outdated now: the previous appender may have appended it, and the
-            # outbox may have learned of that during the read. The next step takes the batch anew.
+            # During the read, this node may have applied the previous appender's copy of
+            # `own_batch`. To avoid a duplicate, the next step asks the outbox for the batch again.
             return True
         return await self._append(term, term.head, own_batch)
 
