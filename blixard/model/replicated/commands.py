@@ -88,7 +88,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 20
+FEATURE_LEVEL = 21
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
