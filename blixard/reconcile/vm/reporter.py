@@ -1,0 +1,75 @@
+"""Proposes the reports of one VM's worker."""
+
+from __future__ import annotations
+
+import structlog
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Observation
+from blixard.model.replicated.commands import (
+    PLATFORM_LEVEL,
+    SAVED_LEVEL,
+    ReportVm,
+)
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.vm import VmState
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.plan import (
+    is_off,
+    without_domain,
+)
+from blixard.reconcile.vm.streaming import streaming_message
+from blixard.state.pools.locks import lost_lock_advice
+
+_log = structlog.get_logger(__name__)
+
+
+class VmReporter:
+    """Reports one VM. The worker sets `has_no_domain` after each observation."""
+
+    def __init__(self, uuid: str, ports: ReconcilePorts) -> None:
+        self._uuid = uuid
+        self._ports = ports
+        self.has_no_domain = False
+
+    async def report(self, record: VmRecord, new_report: VmReport) -> None:
+        """Propose a report if it differs from the last report.
+
+        A refusal means that the record changed meanwhile, and that change wakes the worker again.
+        """
+        if self.has_no_domain:
+            new_report = without_domain(new_report)
+        if self._ports.state().level < SAVED_LEVEL:
+            # A node with an older version would drop this field, so the replicated state would
+            # differ between nodes.
+            new_report = replace(new_report, saved=UNSET)
+        if self._ports.state().level < PLATFORM_LEVEL:
+            new_report = replace(new_report, machine=UNSET, platform=UNSET)
+        if new_report == record.report:
+            return
+        outcome = await self._ports.propose(ReportVm(uuid=self._uuid, report=new_report))
+        if outcome.code is not None:
+            _log.info("report superseded", vm=record.name, reason=outcome.message)
+
+    async def report_message(self, message: str) -> None:
+        """Replace the VM's status message."""
+        if (record := self._ports.state().vms.get(self._uuid)) is not None:
+            await self.report(record, replace(record.report, message=message))
+
+    def with_notes(
+        self, record: VmRecord, observed: Observation, report: VmReport, move_note: str
+    ) -> VmReport:
+        """Add the messages of the VM's image stream and of other loops to a report."""
+        notes = [report.message]
+        if report.state is not VmState.FAILED:
+            notes.append(move_note)
+        # Append nothing for a failed VM. Its message is carried over from report to report, and
+        # would grow each time.
+        if observed.streaming and report.state is not VmState.FAILED:
+            notes.append(streaming_message(self._ports, record, observed))
+        if not is_off(observed):
+            notes.append(lost_lock_advice(self._ports.state(), record, report))
+            notes.append(self._ports.status_notes.get(self._uuid, ""))
+            notes.append(self._ports.security_group_notes.get(self._uuid, ""))
+        return replace(report, message="; ".join(filter(None, notes)))
