@@ -1,0 +1,89 @@
+"""Lists the recovery points that the state records: a VM's disks, replicas and old disks.
+
+Backups are not in the state. `blixard.services.backup.recovery_points` adds them.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.model.vm_recovery import OldDiskRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason, unreachable_since
+from blixard.state.replication.last_copies import disks_at_risk_reason
+from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import is_verifying
+
+
+def recorded_points(state: ClusterState, vm: VmRecord, now_ms: int) -> list[RecoveryPoint]:
+    """Return the VM's disks, replicas and old disks, best first."""
+    replicas = (
+        _replica_point(state, replica)
+        for replica in vm.kept_standbys
+        # A replica on the VM's own node is being promoted, and is listed as the VM's disks.
+        if replica.node != vm.node and (replica.is_whole or replica.is_damaged)
+    )
+    old_disks = (
+        _old_disk_point(state, old_disk)
+        for old_disk in state.old_disks.values()
+        if old_disk.vm == vm.uuid and not old_disk.deleting
+        # A failover on a shared pool takes the disks along, and leaves only a domain behind.
+        if not (old_disk.awaited and vm.location.is_shared)
+    )
+    return rank_points((_disks_point(state, vm, now_ms), *replicas, *old_disks))
+
+
+def _disks_point(state: ClusterState, vm: VmRecord, now_ms: int) -> RecoveryPoint:
+    at_ms = unreachable_since(state, vm.node) or now_ms
+    if vm.recovering and vm.recovery is not UNSET:
+        at_ms = vm.recovery.copy_at_ms
+    verdict, risk = PointVerdict.UNCHECKED, disks_at_risk_reason(state, vm)
+    if known_damage(vm):
+        verdict = PointVerdict.DAMAGED
+    elif is_verifying(vm):
+        verdict = PointVerdict.SOURCE_UNVERIFIED
+    # A risk that the verdict does not explain, such as a failed VM, may be a missing file.
+    is_missing = bool(risk) and verdict.is_good
+    return RecoveryPoint(
+        kind=PointKind.DISKS,
+        node=vm.node,
+        at_ms=at_ms,
+        reachable=not is_missing and not _node_problem(state, vm.node),
+        verdict=verdict,
+        message=_node_problem(state, vm.node) or risk,
+    )
+
+
+def _replica_point(state: ClusterState, replica: StandbyRecord) -> RecoveryPoint:
+    problem = _node_problem(state, replica.node)
+    return RecoveryPoint(
+        kind=PointKind.REPLICA,
+        node=replica.node,
+        at_ms=replica.taken_at_ms,
+        reachable=not problem,
+        verdict=PointVerdict.DAMAGED if replica.is_damaged else PointVerdict.UNCHECKED,
+        message=problem or (replica.error if replica.is_damaged else ""),
+    )
+
+
+def _old_disk_point(state: ClusterState, old_disk: OldDiskRecord) -> RecoveryPoint:
+    problem = _node_problem(state, old_disk.node)
+    if not problem and old_disk.awaited:
+        problem = f"node {old_disk.node} has not reported its files yet"
+    return RecoveryPoint(
+        kind=PointKind.OLD_DISK,
+        id=old_disk.id,
+        node=old_disk.node,
+        at_ms=old_disk.at_ms,
+        reachable=not problem,
+        message=problem,
+    )
+
+
+def _node_problem(state: ClusterState, node: str) -> str:
+    if node not in state.nodes:
+        return f"node {node} is not a member of the cluster"
+    return unreachable_reason(state, node)
