@@ -6,14 +6,12 @@ The caller of each function holds the VM's lock, so no step opens a client meanw
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from collections import defaultdict
+from collections.abc import Sequence
 
 import structlog
 from msgspec import UNSET
 
-from blixard.hypervisor.ceph import blocklist
-from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import HaMode
@@ -30,12 +28,6 @@ from blixard.state.pools.ceph_clients import blocklisted_disks, disk_turns, is_c
 from blixard.state.pools.disks import StoredDisk
 
 _log = structlog.get_logger(__name__)
-
-
-class _Image(NamedTuple):
-    disk: StoredDisk
-    connection: CephConnection
-    name: str
 
 
 def needs_listing(state: ClusterState, vm: VmRecord) -> bool:
@@ -62,13 +54,13 @@ async def fence_previous_node(ports: ReconcilePorts, vm: VmRecord) -> None:
 
     :raises BlixardError: UNAVAILABLE until Ceph has confirmed the fencing.
     """
-    images, clients = _images(ports, vm), vm.ceph_clients or CephClients(epoch=0)
+    clients = vm.ceph_clients or CephClients(epoch=0)
     addresses = set(clients.addresses)
     if clients.disks is None:
         # An operator or the old node has confirmed that the guest has ended. Fence the clients that
         # Ceph still knows nevertheless, because their last writes may be under way.
-        addresses.update(*await _list_watchers(images))
-    await _fence(ports, vm, images, addresses, blocklist.fence, with_lock_owners=True)
+        addresses.update(*await _client_ids(ports, blocklisted_disks(ports.state(), vm)))
+    await _fence(ports, vm, addresses, with_lock_owners=True)
 
 
 async def record_clients(ports: ReconcilePorts, vm: VmRecord, guest: Observation | None) -> None:
@@ -84,25 +76,23 @@ async def record_clients(ports: ReconcilePorts, vm: VmRecord, guest: Observation
     if current is None or current.revision != vm.revision or current.ceph_clients is UNSET:
         raise BlixardError(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     await _fence_recorded_clients(ports, current, is_guest_off=guest is None)
-    images = _images(ports, current)
+    disks = blocklisted_disks(ports.state(), current)
     in_use = [
-        image
-        for image in images
-        if guest is not None and image.disk.ref.volume in {"", *guest.volumes}
+        disk for disk in disks if guest is not None and disk.ref.volume in {"", *guest.volumes}
     ]
     addresses = set()
-    for image, watchers in zip(in_use, await _list_watchers(in_use), strict=True):
+    for disk, watchers in zip(in_use, await _client_ids(ports, in_use), strict=True):
         # Without a watcher, QEMU has lost its connection. A second watcher may be a Ceph daemon or
         # an administrator's program, which a failover must not fence.
         if len(watchers) != 1:
-            message = f"{image.name} has {len(watchers)} clients, and should have only QEMU"
+            message = f"{disk.description} has {len(watchers)} clients, and should have only QEMU"
             raise BlixardError(Code.UNAVAILABLE, message)
         addresses |= watchers
     clients = CephClients(
         epoch=vm.permit_epoch,
         turn=current.ceph_clients.turn,
         addresses=tuple(sorted(addresses)),
-        disks=disk_turns([image.disk for image in images]),
+        disks=disk_turns(disks),
     )
     await _commit(ports, RecordCephClients(uuid=vm.uuid, clients=clients))
 
@@ -114,67 +104,43 @@ async def _fence_recorded_clients(
     clients = vm.ceph_clients
     if clients is UNSET:
         return
-    images, addresses = _images(ports, vm), set(clients.addresses) - ports.pools.ceph.fenced
+    addresses = set(clients.addresses) - ports.pools.fenced_clients
     if not addresses:
         return
     if clients.epoch != vm.permit_epoch:
-        await _fence(ports, vm, images, addresses, blocklist.fence, with_lock_owners=False)
+        await _fence(ports, vm, addresses)
     elif is_guest_off:
         # A QEMU that was killed has not closed its images. Ceph would let the next QEMU wait 30 s.
-        stale = addresses & set[str]().union(*await _list_watchers(images))
+        disks = blocklisted_disks(ports.state(), vm)
+        stale = addresses & set[str]().union(*await _client_ids(ports, disks))
         if stale:
-            await _fence(ports, vm, images, stale, blocklist.fence_exited, with_lock_owners=False)
+            await _fence(ports, vm, stale, has_exited=True)
 
 
 async def _fence(
     ports: ReconcilePorts,
     vm: VmRecord,
-    images: list[_Image],
     addresses: set[str],
-    add_entries: Callable[[CephConnection, set[str]], Awaitable[None]],
     *,
-    with_lock_owners: bool,
+    has_exited: bool = False,
+    with_lock_owners: bool = False,
 ) -> None:
-    """Fence clients in the Ceph cluster of each image, and break their locks."""
-    access = ports.pools.ceph
-    async with access.fencing_slots:
-        locks = await asyncio.gather(
-            *(blocklist.list_locks(image.connection, image.name) for image in images)
-        )
-        if with_lock_owners:
-            addresses = addresses | {lock.address for found in locks for lock in found}
-        if not (addresses and images):
-            return
-        for connection in {image.connection for image in images}:
-            await add_entries(connection, addresses)
-        access.fenced.update(addresses)
-        _log.warning("fenced Ceph clients", vm=vm.name, clients=sorted(addresses))
-        await asyncio.gather(
-            *(
-                blocklist.break_lock(image.connection, image.name, lock)
-                for image, image_locks in zip(images, locks, strict=True)
-                for lock in image_locks
-                if lock.address in addresses
-            )
-        )
+    """Fence clients in the storage of each of the VM's disks."""
+    pools, state, paths_by_driver = ports.pools, ports.state(), defaultdict(list)
+    for disk in blocklisted_disks(state, vm):
+        driver = pools.drivers.of_network_pool(state.pools[disk.location.pool].spec)
+        paths_by_driver[driver].append(str(pools.paths.disk(disk)))
+    for driver, paths in paths_by_driver.items():
+        if fenced := await driver.fence(
+            paths, addresses, has_exited=has_exited, with_lock_owners=with_lock_owners
+        ):
+            pools.fenced_clients.update(fenced)
+            _log.warning("fenced Ceph clients", vm=vm.name, clients=sorted(fenced))
 
 
-def _images(ports: ReconcilePorts, vm: VmRecord) -> list[_Image]:
-    paths = ports.pools.paths
-    return [
-        _Image(
-            disk,
-            ports.pools.ceph.connection(paths.state.pools[disk.location.pool]),
-            str(paths.disk(disk)).removeprefix("rbd:"),
-        )
-        for disk in blocklisted_disks(paths.state, vm)
-    ]
-
-
-async def _list_watchers(images: list[_Image]) -> list[set[str]]:
-    return await asyncio.gather(
-        *(blocklist.list_watchers(image.connection, image.name) for image in images)
-    )
+async def _client_ids(ports: ReconcilePorts, disks: Sequence[StoredDisk]) -> list[set[str]]:
+    found = await asyncio.gather(*map(ports.pools.clients, disks))
+    return [{client.id for client in clients} for clients in found]
 
 
 async def _commit(ports: ReconcilePorts, command: Body) -> None:

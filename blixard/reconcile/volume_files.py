@@ -58,12 +58,13 @@ class VolumeFiles:
         """
         paths = self._pools.paths
         layouts = await self._pools.available_layouts(with_shared=with_shared)
-        rbd_layouts = [
+        network_layouts = [
             paths.disk_layout(name)
             for name, pool in paths.state.pools.items()
-            if with_shared and pool.spec.is_rbd and not await self._pools.blocker([name])
+            if with_shared and not pool.spec.capabilities.files
+            if not await self._pools.blocker([name])
         ]
-        for layout in (paths.data, *layouts, *rbd_layouts):
+        for layout in (paths.data, *layouts, *network_layouts):
             await self._serial.run(uuid, self._backend.remove_volume(str(layout.volume(uuid))))
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:

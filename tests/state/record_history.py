@@ -21,6 +21,7 @@ from unittest.mock import patch
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.storage.rbd import RbdDriver
 from blixard.model import offsite as o
 from blixard.model import requests as r
 from blixard.model.cluster import Role
@@ -78,7 +79,6 @@ from blixard.reconcile.backup.backup_operation import backup_record
 from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.migration.loop import MigrationLoop
-from blixard.reconcile.pools.ceph_access import CephAccess
 from blixard.state import codec
 from blixard.state.machine import StateMachine
 from blixard.state.migration.drain import active_batch, vms_needing_step
@@ -242,7 +242,7 @@ async def rbd_pools(node: InProcessNode) -> None:
     key = node.runtime.node_ctx.secrets.seal("key", ceph_key_of(pool_id))
     report = PoolReport(token="fsid/1", warning="Ceph is full", may_blocklist=True)
     clients = CephClients(epoch=vm.permit_epoch, turn=1, addresses=("192.0.2.1:0/1",), disks={})
-    with patch.object(CephAccess, "refresh", lambda self, pool: asyncio.Event().wait()):
+    with patch.object(RbdDriver, "examine", lambda self, pool, node: asyncio.Event().wait()):
         for body in (
             pools.PutPool(spec=spec, id=pool_id, ceph_key=key),
             pools.ReportPool(name="ceph", id=pool_id, report=report),

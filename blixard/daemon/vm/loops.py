@@ -81,7 +81,12 @@ class VmLoops:
             )
         )
         pools = PoolAccess(
-            settings.node.name, layout, lambda: node.state, node.consensus.read_index, secrets
+            settings.node.name,
+            layout,
+            lambda: node.state,
+            node.consensus.read_index,
+            backend.drivers,
+            secrets,
         )
         backend.use_rbd_pools(pools.find_connection)
         promotion_policy = PromotionPolicy(

@@ -32,7 +32,7 @@ from blixard.hypervisor.contract.domain import (
 from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.contract.pools import PoolBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
-from blixard.hypervisor.contract.storage import StorageDriver
+from blixard.hypervisor.contract.storage import DriverTable, StorageDriver
 from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
@@ -410,6 +410,10 @@ class Backend(
 
         The backend calls `read` from any thread.
         """
+
+    @property
+    def drivers(self) -> DriverTable:
+        """The storage drivers, for calls that concern a whole pool."""
 
     def storage(self, path: str) -> StorageDriver:
         """Return the driver of the disk at `path`, for calls that do not involve a domain."""

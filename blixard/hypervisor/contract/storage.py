@@ -9,13 +9,33 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter
 from blixard.hypervisor.contract.domain import Overlay
+from blixard.model.pool import PoolRecord, PoolReport, PoolSpec
 
 BlockingRunner = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Runs a driver's blocking file operation in a thread, and may give up on a mount that hangs."""
+
+
+class DiskClient(NamedTuple):
+    """A process that has a disk open. Both fields are '' if the storage does not identify it.
+
+    :param id: identifies the client for `NetworkStorageDriver.fence`.
+    :param host: the IP address from which the client has connected to the storage.
+    """
+
+    id: str = ""
+    host: str = ""
+
+
+class ListedDisk(NamedTuple):
+    """A disk that was found in a pool. `uuid` is that of the volume, or of the root disk's VM."""
+
+    path: str
+    uuid: str
+    is_volume: bool
 
 
 class StorageDriver(Protocol):
@@ -27,6 +47,29 @@ class StorageDriver(Protocol):
     Every method raises BlixardError: UNAVAILABLE if the storage does not respond,
     RESOURCE_EXHAUSTED if it is full, and FAILED_PRECONDITION if a needed disk is missing.
     """
+
+    async def probe(
+        self, pool: PoolRecord, node: str, token: str, run: BlockingRunner
+    ) -> tuple[int, int]:
+        """Return a pool's size and free space in MiB, or raise why `node` cannot use the pool.
+
+        The call is cheap enough to precede every step. `token` is that of the node's `PoolReport`.
+        """
+
+    async def list_disks(
+        self, pool: PoolRecord, node: str, run: BlockingRunner
+    ) -> list[ListedDisk]:
+        """Return the root disks and volumes that `node` sees in a pool, sorted by path.
+
+        Base images, and disks with a temporary name, are omitted.
+        """
+
+    async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
+        """Return the processes on any host that have a disk open for writing.
+
+        A dead client is included until the storage gives up on the client. On NFS, the query has
+        the side effect that `blixard.hypervisor.host.locks.is_locked` describes.
+        """
 
     async def exists(self, path: str) -> bool:
         """Return whether a disk exists."""
@@ -98,3 +141,40 @@ class StorageDriver(Protocol):
 
     async def load_state(self, path: str, kind: str) -> bytes:
         """Return the data that was saved with the highest epoch; b'' if there is none."""
+
+
+class NetworkStorageDriver(StorageDriver, Protocol):
+    """A driver without the capability `files`, whose storage identifies its pools and clients.
+
+    A file system does neither, so the nodes of a directory pool exchange token files and test each
+    other's locks instead.
+    """
+
+    async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
+        """Ask the storage for a pool's state now. `probe` answers from the latest result."""
+
+    async def fence(
+        self,
+        paths: Collection[str],
+        client_ids: Collection[str],
+        *,
+        has_exited: bool,
+        with_lock_owners: bool,
+    ) -> set[str]:
+        """Make the storage reject these clients, and release their locks on the disks.
+
+        Returns the IDs of the fenced clients.
+
+        :param has_exited: whether the clients' process has ended, so that the fencing may expire.
+        :param with_lock_owners: whether to also fence the clients that have locked a disk.
+        """
+
+
+class DriverTable(Protocol):
+    """Selects the driver of a pool."""
+
+    def of_pool(self, spec: PoolSpec) -> StorageDriver:
+        """Return the driver of any pool."""
+
+    def of_network_pool(self, spec: PoolSpec) -> NetworkStorageDriver:
+        """Return the driver of a pool without the capability `files`."""

@@ -85,7 +85,7 @@ class FakeDomains:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
         self.security_groups = Enforcer()
-        self._storage = StorageDrivers()
+        self._storage = self.drivers = StorageDrivers()
         self.storage = self._storage.driver
         self.use_rbd_pools = self._storage.rbd.use_pools
         self._networks = replace(networks, cluster=cluster_networks)

@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 
 from blixard.hypervisor.contract.backend import Domain, Nic, Overlay, Seed
-from blixard.hypervisor.host.layout import VmFiles, is_in_pool
-from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.host.layout import VmFiles, driver_of, is_in_pool
 from blixard.model.errors import invalid
+from blixard.model.pool_drivers import PoolDriver
 from blixard.model.syntax.validate import nat_address, vm_name
 from blixard.model.vm import BUILT_IN_NETWORKS, USER_NETWORK, Firmware
 
@@ -179,7 +179,7 @@ def _check_disks(domain: Domain, directory: PurePosixPath) -> None:
     for index, disk in enumerate(domain.disks):
         if not _NAME.fullmatch(disk.name):
             raise invalid(f"disks.{index}.name", f"{disk.name!r} is not a valid volume name")
-        if not is_rbd(disk.path):
+        if driver_of(disk.path, f"disks.{index}.path") is PoolDriver.DIRECTORY:
             _check_outside(f"disks.{index}.path", disk.path, directory)
     for field in ("name", "path"):
         if len({getattr(disk, field) for disk in domain.disks}) < len(domain.disks):
@@ -202,7 +202,7 @@ def _check_inside(field: str, path: str, directory: PurePosixPath) -> None:
 
 def check_disk_path(field: str, path: str) -> str:
     """Return `path`. Raise INVALID_ARGUMENT unless it names an RBD image or passes `check_path`."""
-    if not is_rbd(path):
+    if driver_of(path, field) is PoolDriver.DIRECTORY:
         check_path(field, path)
     return path
 

@@ -58,11 +58,38 @@ from typing import NamedTuple
 
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.rbd_names import RbdName
+from blixard.model.errors import invalid
+from blixard.model.pool import PoolRecord
+from blixard.model.pool_drivers import CAPABILITIES, PoolDriver
 
 _OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
 _MERGE_NOTE, _ROLLBACK_NOTE, _SNAPSHOT_NOTE = "merge.note", "rollback.note", "snapshots.note"
 _SPLIT_PREFIXES = (_OVERLAY_PREFIX, _CHANGES_PREFIX, _MERGE_NOTE)
 _POOL_ROOT = re.compile(r"blixard-(shared|local)-[0-9a-f]{16}(-.+)?")
+_FILE = re.compile(r"/(?!dev/(?!shm/))")
+"""The start of an absolute path that does not name a device."""
+UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+
+def driver_of(path: Path | str, field: str = "path") -> PoolDriver:
+    """Return the driver of a disk. Raise INVALID_ARGUMENT for a name that no driver knows."""
+    if rbd_names.is_rbd(path):
+        return PoolDriver.RBD
+    if _FILE.match(str(path)):
+        return PoolDriver.DIRECTORY
+    message = f"{str(path)!r} must be an absolute path of a file, or an RBD image of Blixard"
+    raise invalid(field, message)
+
+
+def is_file(path: Path | str) -> bool:
+    """Return whether a disk is stored as a file. Raises like `driver_of`."""
+    return CAPABILITIES[driver_of(path)].files
+
+
+def network_pool_id(path: str) -> str:
+    """Return the ID of the pool of a disk that is not a file; otherwise ''."""
+    name = rbd_names.parse(path)
+    return "" if name is None else name.pool_id
 
 
 def pool_root(path: str, pool_id: str, node: str, *, shared: bool) -> Path:
@@ -72,6 +99,11 @@ def pool_root(path: str, pool_id: str, node: str, *, shared: bool) -> Path:
     even if the pool is on a shared file system by mistake.
     """
     return Path(path, f"blixard-shared-{pool_id}" if shared else f"blixard-local-{pool_id}-{node}")
+
+
+def root_of(pool: PoolRecord, node: str) -> Path:
+    """Return the `pool_root` of a directory pool."""
+    return pool_root(pool.spec.path, pool.id, node, shared=pool.spec.shared)
 
 
 def enclosing_pool(path: Path) -> Path | None:
@@ -245,3 +277,13 @@ class RbdLayout(NamedTuple):
     def volume(self, uuid: str) -> Path:
         """Return the path of a volume."""
         return Path(RbdName(self.ceph_pool, self.pool_id, rbd_names.VOLUME, uuid).path)
+
+
+DiskLayout = Layout | RbdLayout
+
+
+def pool_layout(pool: PoolRecord, node: str) -> DiskLayout:
+    """Return the paths of a node's disks in a pool of any driver."""
+    if pool.spec.is_rbd:
+        return RbdLayout(pool.spec.ceph_pool or "", pool.id)
+    return Layout(root_of(pool, node))

@@ -87,6 +87,7 @@ class LibvirtBackend:
             timeout_seconds=call_timeout_seconds,
             directory=directory,
         )
+        self.drivers = client.storage
         self.storage = client.storage.driver
         self.use_rbd_pools = client.storage.rbd.use_pools
         self._agents = LibvirtAgents(

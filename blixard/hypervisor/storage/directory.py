@@ -12,19 +12,39 @@ from blixard.fileio.qcow2 import Qcow2Header
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter
 from blixard.hypervisor.contract.domain import Overlay
-from blixard.hypervisor.contract.storage import BlockingRunner
+from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk
 from blixard.hypervisor.disks import bitmap_files, changes, nbd, qemu_nbd, volume_files
 from blixard.hypervisor.disks.clone import allocated_bytes
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.snapshot_ids import release_id
+from blixard.hypervisor.host import locks, pools
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
+from blixard.hypervisor.host.layout import UUID, Layout, root_of
 from blixard.hypervisor.storage.copying import ExtentReader, data_extents
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolRecord
 
 
 class DirectoryDriver:
     """Implements `StorageDriver`. A root disk is an overlay on the node's copy of its image."""
+
+    async def probe(
+        self, pool: PoolRecord, node: str, token: str, run: BlockingRunner
+    ) -> tuple[int, int]:
+        measure = partial(pools.measure, root_of(pool, node), node, token, shared=pool.spec.shared)
+        space: tuple[int, int] = await run(measure)
+        return space
+
+    async def list_disks(
+        self, pool: PoolRecord, node: str, run: BlockingRunner
+    ) -> list[ListedDisk]:
+        with file_errors(f"listing the disks in {pool.spec.path}"):
+            return sorted(await run(partial(_list_disks, Layout(root_of(pool, node)))))
+
+    async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
+        with file_errors(f"examining the locks of {path}"):
+            return {DiskClient()} if await run(partial(_is_written, Path(path))) else set()
 
     async def exists(self, path: str) -> bool:
         with file_errors(f"examining {path}"):
@@ -115,6 +135,23 @@ class DirectoryDriver:
 
         with file_errors(f"reading the saved state of {path}"):
             return await in_thread(read)
+
+
+def _list_disks(layout: Layout) -> list[ListedDisk]:
+    vms = {entry.name for entry in layout.vms.iterdir()}
+    volumes = {entry.stem for entry in layout.volumes.iterdir()}
+    disks = [
+        *(ListedDisk(str(layout.root_disk(uuid)), uuid, is_volume=False) for uuid in vms),
+        *(ListedDisk(str(layout.volume(uuid)), uuid, is_volume=True) for uuid in volumes),
+    ]
+    return [disk for disk in disks if UUID.fullmatch(disk.uuid) and Path(disk.path).exists()]
+
+
+def _is_written(path: Path) -> bool:
+    try:
+        return locks.is_locked([path], locks.QEMU_WRITE_LOCK)
+    except FileNotFoundError:
+        return False
 
 
 def _rename(path: Path, target: Path) -> None:

@@ -10,27 +10,41 @@ from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskReader
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.contract.pools import DiskMove
-from blixard.hypervisor.contract.storage import StorageDriver
+from blixard.hypervisor.contract.storage import NetworkStorageDriver, StorageDriver
 from blixard.hypervisor.disks.clone import check_free_space
 from blixard.hypervisor.disks.move import copy_idle_disk
 from blixard.hypervisor.host.files import file_errors, make_directory
+from blixard.hypervisor.host.layout import driver_of
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.storage.copying import base_bytes, copy_content
 from blixard.hypervisor.storage.directory import DirectoryDriver
 from blixard.hypervisor.storage.rbd import RbdDriver
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolSpec
+from blixard.model.pool_drivers import PoolDriver
 
 
 class StorageDrivers:
-    """The drivers of one backend."""
+    """The drivers of one backend. Implements `DriverTable`."""
 
     def __init__(self) -> None:
         self.directory = DirectoryDriver()
         self.rbd = RbdDriver()
+        self._network_drivers: dict[PoolDriver, NetworkStorageDriver] = {PoolDriver.RBD: self.rbd}
+        self._drivers: dict[PoolDriver, StorageDriver] = {
+            PoolDriver.DIRECTORY: self.directory,
+            **self._network_drivers,
+        }
 
     def driver(self, path: str) -> StorageDriver:
-        """Return the driver that stores the disk at `path`."""
-        return self.rbd if is_rbd(path) else self.directory
+        """Return the driver that stores the disk at `path`. Raises like `driver_of`."""
+        return self._drivers[driver_of(path)]
+
+    def of_pool(self, spec: PoolSpec) -> StorageDriver:
+        return self._drivers[spec.driver or PoolDriver.DIRECTORY]
+
+    def of_network_pool(self, spec: PoolSpec) -> NetworkStorageDriver:
+        return self._network_drivers[spec.driver or PoolDriver.DIRECTORY]
 
     async def create_root_disk(self, overlay: Overlay) -> bool:
         """Call `StorageDriver.create_root_disk` of the disk's driver."""

@@ -15,17 +15,19 @@ from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent
 from blixard.hypervisor.contract.domain import Overlay
-from blixard.hypervisor.contract.storage import BlockingRunner
+from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk
 from blixard.hypervisor.disks import extents, flatten
 from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
-from blixard.hypervisor.host.layout import draft_path
-from blixard.hypervisor.storage import rbd_bases, rbd_state
+from blixard.hypervisor.host.layout import UUID, draft_path
+from blixard.hypervisor.storage import rbd_bases, rbd_fencing, rbd_state
 from blixard.hypervisor.storage.copying import ExtentReader, base_bytes, first_error
-from blixard.hypervisor.storage.rbd_images import QEMU_LIMITS, QEMU_SANDBOX, RbdImage
+from blixard.hypervisor.storage.rbd_health import RbdHealth
+from blixard.hypervisor.storage.rbd_images import QEMU_LIMITS, QEMU_SANDBOX, RbdImage, list_images
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.pool import PoolRecord, PoolReport
 
 
 def _no_pools(pool_id: str) -> CephConnection | None:
@@ -33,12 +35,14 @@ def _no_pools(pool_id: str) -> CephConnection | None:
 
 
 class RbdDriver:
-    """Implements `StorageDriver`. A root disk is a clone of the pool's copy of its image."""
+    """Implements `NetworkStorageDriver`. A root disk is a clone of the pool's copy of its image."""
 
     def __init__(self) -> None:
         self._find_connection: Callable[[str], CephConnection | None] = _no_pools
         self._sizes: dict[str, int] = {}
         self._uploads = KeyedQueue()
+        self._health = RbdHealth(self._pool_connection)
+        self._fencing_slots = asyncio.Semaphore(rbd_fencing.CONCURRENCY)
 
     def use_pools(self, find_connection: Callable[[str], CephConnection | None]) -> None:
         """Implement `Backend.use_rbd_pools`."""
@@ -60,6 +64,46 @@ class RbdDriver:
     def connection(self, path: str) -> CephConnection:
         """Return the connection to the pool of an image. Raises like `image`."""
         return self.image(path).connection
+
+    def _pool_connection(self, pool: PoolRecord) -> CephConnection:
+        if (connection := self._find_connection(pool.id)) is None:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"there is no pool {pool.spec.name}")
+        return connection
+
+    async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
+        return await self._health.examine(pool, node)
+
+    async def probe(
+        self, pool: PoolRecord, node: str, token: str, run: BlockingRunner
+    ) -> tuple[int, int]:
+        return await self._health.probe(pool)
+
+    async def list_disks(
+        self, pool: PoolRecord, node: str, run: BlockingRunner
+    ) -> list[ListedDisk]:
+        names = (image.name for image in await list_images(self._pool_connection(pool)))
+        return sorted(
+            ListedDisk(name.path, name.key, is_volume=name.kind == rbd_names.VOLUME)
+            for name in names
+            if name.kind != rbd_names.BASE and UUID.fullmatch(name.key)
+        )
+
+    async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
+        return await rbd_fencing.list_clients(self.image(path))
+
+    async def fence(
+        self,
+        paths: Collection[str],
+        client_ids: Collection[str],
+        *,
+        has_exited: bool,
+        with_lock_owners: bool,
+    ) -> set[str]:
+        images = [self.image(path) for path in paths]
+        async with self._fencing_slots:
+            return await rbd_fencing.fence(
+                images, client_ids, has_exited=has_exited, with_lock_owners=with_lock_owners
+            )
 
     async def exists(self, path: str) -> bool:
         return await self.size(path) is not None

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import structlog
 
-from blixard.hypervisor.ceph import commands
 from blixard.hypervisor.ceph.commands import CephError
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.disks import qemu_nbd
@@ -25,7 +24,7 @@ from blixard.hypervisor.storage.copying import (
     data_extents,
     keep_going,
 )
-from blixard.hypervisor.storage.rbd_images import RbdImage
+from blixard.hypervisor.storage.rbd_images import RbdImage, list_images
 from blixard.model.errors import BlixardError
 
 SNAPSHOT = "base"
@@ -71,12 +70,9 @@ async def copy_image(overlay: Overlay, empty: RbdImage) -> None:
 
 async def remove_unused(disk: RbdImage, needed: Collection[str]) -> None:
     """Implement `StorageDriver.remove_unused_bases`, which also covers interrupted uploads."""
-    ceph_pool = disk.name.ceph_pool
-    for image in await commands.run_json(disk.connection, "rbd", "ls", f"--pool={ceph_pool}"):
-        name = rbd_names.parse(f"rbd:{ceph_pool}/{image}")
-        if name is None or (name.pool_id, name.kind) != (disk.name.pool_id, rbd_names.BASE):
+    for base in await list_images(disk.connection):
+        if base.name.kind != rbd_names.BASE:
             continue
-        base = RbdImage(disk.connection, name)
         if _sha256_of(base) in needed or await base.has_clones():
             continue
         retired = _with_temporary_name(base)

@@ -17,6 +17,7 @@ from blixard.hypervisor.disks import qemu_nbd
 from blixard.hypervisor.disks.extents import total_bytes
 from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.disks.qemu_img import BlockNode
+from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.rbd_names import RbdName
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, Sandbox, fd_path
@@ -236,6 +237,15 @@ class RbdImage:
         if error.errno in _FULL_ERRORS:
             return BlixardError(Code.RESOURCE_EXHAUSTED, message)
         return CephError(message, error.errno)
+
+
+async def list_images(connection: CephConnection) -> list[RbdImage]:
+    """Return the images of a Blixard pool, without other images in the same Ceph pool."""
+    listed = await commands.run_json(connection, "rbd", "ls", connection.pool)
+    names = (rbd_names.parse(f"rbd:{connection.pool}/{image}") for image in listed)
+    return [
+        RbdImage(connection, name) for name in names if name and name.pool_id == connection.pool_id
+    ]
 
 
 def _deadline(is_long: bool) -> float | None:

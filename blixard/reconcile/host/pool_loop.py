@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import structlog
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.host import pools as pool_files
+from blixard.hypervisor.host.layout import root_of
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
@@ -31,7 +31,6 @@ from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.lock_tester import LockTester
-from blixard.reconcile.pools.paths import root_of
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
@@ -108,8 +107,8 @@ class PoolLoop:
     def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
         tester = LockTester(ports.node, pool, ports.state, ports.pools, wakeup.set)
-        if pool.spec.is_rbd:
-            jobs = [self._run_rbd(name), self._save_failover_files(name)]
+        if not pool.spec.capabilities.files:
+            jobs = [self._run_network_pool(name), self._save_failover_files(name)]
         else:
             jobs = [self._run(name, wakeup, tester)]
         if pool.spec.capabilities.blocklist:
@@ -143,33 +142,17 @@ class PoolLoop:
                     _log.warning("failed to save a VM's files in its pool", error=error)
             await asyncio.sleep(INTERVAL_SECONDS)
 
-    async def _run_rbd(self, name: str) -> None:
+    async def _run_network_pool(self, name: str) -> None:
         try:
             while pool := self._ports.state().pools.get(name):
+                driver = self._ports.pools.drivers.of_network_pool(pool.spec)
                 try:
-                    await self._report(pool, await self._examine_rbd(pool))
+                    await self._report(pool, await driver.examine(pool, self._ports.node))
                 except BlixardError as error:
                     _log.info("failed to report a pool", pool=name, error=str(error))
                 await asyncio.sleep(INTERVAL_SECONDS)
         finally:
             self._metrics.forget(name)
-
-    async def _examine_rbd(self, pool: PoolRecord) -> PoolReport:
-        ceph, last = self._ports.pools.ceph, pool.reports.get(self._ports.node, PoolReport())
-        try:
-            status = await ceph.refresh(pool)
-            may_blocklist = await ceph.may_blocklist(pool)
-        except BlixardError as error:
-            return PoolReport(
-                token=last.token, problem=error.message, may_blocklist=last.may_blocklist
-            )
-        return PoolReport(
-            token=status.identity,
-            size_mib=status.size_mib,
-            free_mib=status.free_mib,
-            warning=status.warning or UNSET,
-            may_blocklist=may_blocklist,
-        )
 
     async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:
         """Examine a pool and report a change. Return whether this node can use the pool."""

@@ -15,14 +15,16 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from blixard.aiokit.abandonable import run_abandonable
-from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.ceph.connection import CephConnection, connection_to
+from blixard.hypervisor.contract.storage import DiskClient, DriverTable, ListedDisk
 from blixard.hypervisor.host import pools as pool_files
-from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.layout import Layout, root_of
 from blixard.hypervisor.host.mounts import mount_ids, read_mount
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolMount, PoolRecord
-from blixard.reconcile.pools.ceph_access import CephAccess
-from blixard.reconcile.pools.paths import DiskPaths, root_of
+from blixard.model.pool import PoolMount, PoolRecord, PoolSpec
+from blixard.model.replicated.secret import ceph_key_of
+from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 from blixard.state.pools import disks as pools
@@ -50,9 +52,12 @@ class PoolAccess:
         data: Layout,
         state: Callable[[], ClusterState],
         read_index: Callable[[], Awaitable[int]],
+        drivers: DriverTable,
         secrets: SecretBox | None = None,
     ) -> None:
-        self.ceph = CephAccess(secrets)
+        self.drivers = drivers
+        self.fenced_clients: set[str] = set()
+        self._secrets = secrets
         self._node = node
         self._data = data
         self._state = state
@@ -108,14 +113,28 @@ class PoolAccess:
 
     async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
         """Return a pool's size and free space in MiB. Raises like `call`."""
-        if pool.spec.is_rbd:
-            return await self.ceph.probe(pool)
-        measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
-        work, key = partial(measure, shared=pool.spec.shared), f"probe {token}"
-        if (pool.id, self._key_on_mount(pool, key)) in self._calls:
-            # The outstanding probe may have seen a mount that has gone since.
-            await self.examine(pool, key, work)
-        return await self.examine(pool, key, work)
+        key = f"probe {token}"
+
+        async def run(work: Callable[[], T]) -> T:
+            if (pool.id, self._key_on_mount(pool, key)) in self._calls:
+                # The outstanding probe may have seen a mount that has gone since.
+                await self.examine(pool, key, work)
+            return await self.examine(pool, key, work)
+
+        return await self.drivers.of_pool(pool.spec).probe(pool, self._node, token, run)
+
+    async def list_disks(self, pool: PoolRecord) -> list[ListedDisk]:
+        """Call `StorageDriver.list_disks`. Raises like `call`."""
+        run = partial(self.examine, pool, "disks")
+        return await self.drivers.of_pool(pool.spec).list_disks(pool, self._node, run)
+
+    async def clients(self, disk: StoredDisk) -> set[DiskClient]:
+        """Call `StorageDriver.clients`. Raises like `call`."""
+        path = str(self.paths.disk(disk))
+        if (pool := self._state().pools.get(disk.location.pool)) is None:
+            return await self.drivers.of_pool(PoolSpec()).clients(path, in_thread)
+        run = partial(self.examine, pool, f"clients {path}")
+        return await self.drivers.of_pool(pool.spec).clients(path, run)
 
     async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
         """Return the mount that holds a directory of the pool. Raises like `call`."""
@@ -163,9 +182,12 @@ class PoolAccess:
 
     def find_connection(self, pool_id: str) -> CephConnection | None:
         """Return the connection to an RBD pool, for `Backend.use_rbd_pools`."""
-        records = self._state().pools.values()
-        pool = next((pool for pool in records if pool.id == pool_id and pool.spec.is_rbd), None)
-        return None if pool is None else self.ceph.connection(pool)
+        pool = next((pool for pool in self._state().pools.values() if pool.id == pool_id), None)
+        if pool is None or not pool.ceph_key:
+            return None
+        assert self._secrets is not None
+        key = self._secrets.open(pool.ceph_key, ceph_key_of(pool.id))
+        return connection_to(pool.spec, pool.id, key)
 
     def id_of(self, name: str) -> str:
         """Return a pool's ID; '' for the data directory or an unknown pool."""

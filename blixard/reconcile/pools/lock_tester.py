@@ -26,11 +26,11 @@ from msgspec.structs import replace
 from blixard.aiokit.abandonable import run_abandonable
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.host import locks
+from blixard.hypervisor.host.layout import root_of
 from blixard.hypervisor.host.pools import lock_file
 from blixard.model.errors import BlixardError
 from blixard.model.pool import FencingReport, LockAnswer, PoolMount, PoolRecord
 from blixard.reconcile.pools.access import PoolAccess
-from blixard.reconcile.pools.paths import root_of
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.fencing import mount_of, participants, report_of, sees_locks
 

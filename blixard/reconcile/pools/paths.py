@@ -5,17 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from blixard.hypervisor.host.layout import Layout, RbdLayout, VmFiles, pool_root
+from blixard.hypervisor.host.layout import DiskLayout, Layout, VmFiles, pool_layout, root_of
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import StoredDisk, disks_of, root_disk
-
-
-def root_of(pool: PoolRecord, node: str) -> Path:
-    """Return the directory in which a node keeps a pool's files."""
-    return pool_root(pool.spec.path, pool.id, node, shared=pool.spec.shared)
 
 
 @dataclass(frozen=True)
@@ -39,12 +33,10 @@ class DiskPaths:
             raise BlixardError(Code.FAILED_PRECONDITION, f"pool {pool} cannot hold files")
         return Layout(root_of(self.state.pools[pool], self.node))
 
-    def disk_layout(self, pool: str) -> Layout | RbdLayout:
+    def disk_layout(self, pool: str) -> DiskLayout:
         """Return the paths of the disks in any pool, or in the data directory."""
         record = self.state.pools.get(pool)
-        if record is not None and record.spec.is_rbd:
-            return RbdLayout(record.spec.ceph_pool or "", record.id)
-        return self.layout(pool)
+        return self.layout(pool) if record is None else pool_layout(record, self.node)
 
     def disk(self, disk: StoredDisk, pool: str | None = None) -> Path:
         """Return the path of a disk, or the path that the disk would have in `pool`.

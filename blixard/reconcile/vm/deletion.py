@@ -8,9 +8,8 @@ from functools import partial
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
 from blixard.hypervisor.host.files import file_errors
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, is_file
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
-from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import RemoveVm
 from blixard.model.replicated.deleted_vms import RetainVm, purge_command
@@ -80,7 +79,7 @@ async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observati
     with file_errors("measuring the VM's files"):
         await in_thread(partial(unverified.remove, files))
         size_bytes = await in_thread(partial(_used_bytes, files))
-    if is_rbd(files.disk):
+    if not is_file(files.disk):
         size_bytes += await backend.storage(str(files.disk)).used_bytes(str(files.disk))
     return size_bytes
 

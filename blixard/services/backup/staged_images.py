@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks.staging import Staging
-from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.host.layout import network_pool_id
 from blixard.reconcile.vm.pool_files import images_to_keep
 from blixard.services.base.node_context import NodeContext
 
@@ -32,5 +32,5 @@ async def discard_images(
 
 def _pool_of(node_ctx: NodeContext, path: str) -> str:
     """Return the name of an image's pool; '' if that pool has been deleted."""
-    image, pools = rbd_names.parse(path), node_ctx.state.pools
-    return next((name for name, pool in pools.items() if image and pool.id == image.pool_id), "")
+    pool_id, pools = network_pool_id(path), node_ctx.state.pools
+    return next((name for name, pool in pools.items() if pool.id == pool_id), "")

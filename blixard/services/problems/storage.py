@@ -56,7 +56,7 @@ def _unavailable(
         return
     has_disks = any((name, node) in in_use for node in reasons)
     repair = "mount or repair the pool's file system there"
-    if pool.spec.is_rbd:
+    if not pool.spec.capabilities.files:
         repair = "repair Ceph or the network to Ceph"
     yield Problem(
         kind=ProblemKind.POOL_UNAVAILABLE,
@@ -103,7 +103,7 @@ def _degraded(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Prob
 
 
 def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Problem]:
-    storage = "the Ceph pool" if pool.spec.is_rbd else "the file system"
+    storage = "the file system" if pool.spec.capabilities.files else "the Ceph pool"
     if low := {
         node: free
         for node in nodes

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.host.layout import is_file
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
@@ -298,7 +298,7 @@ def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path
 
 def _missing_disks(files: Mapping[str, Path]) -> list[str]:
     # A failover cannot bring back an RBD image, which is the same on every node.
-    files = {description: path for description, path in files.items() if not is_rbd(path)}
+    files = {description: path for description, path in files.items() if is_file(path)}
     return [description for description, path in files.items() if not _is_present(path)]
 
 

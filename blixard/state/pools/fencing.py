@@ -127,7 +127,7 @@ def verdict(pool: PoolRecord, node: str) -> Verdict:
     """Return whether VMs can safely fail over between `node` and at least one other node."""
     if not pool.spec.shared:
         return Verdict(PoolFencing.NONE)
-    if pool.spec.is_rbd:
+    if pool.spec.capabilities.blocklist:
         return _blocklist_verdict(pool, node)
     if hazard := mount_hazard(mount_of(pool, node)):
         return Verdict(PoolFencing.UNSAFE, hazard)
@@ -163,7 +163,7 @@ def _blocklist_verdict(pool: PoolRecord, node: str) -> Verdict:
 def takeover_blocker(pool: PoolRecord, source: str, target: str) -> str:
     """Return why `target` must not automatically take over the disks of `source`, or ''."""
     name = pool.spec.name
-    if pool.spec.is_rbd:
+    if pool.spec.capabilities.blocklist:
         reason = _blocklist_verdict(pool, target).reason
         return reason and f"pool {name} is unsafe for failover to node {target}: {reason}"
     for node in (source, target):

@@ -76,7 +76,8 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
     reports, verified = pool.reports | {node: body.report}, set(pool.verified)
     if body.report.token and not (pool.spec.shared and verified):
         verified.add(node)
-    if pool.spec.is_rbd and body.report.token and body.report.token == pool.ceph_identity:
+    has_common_token = not pool.spec.capabilities.files
+    if has_common_token and body.report.token and body.report.token == pool.ceph_identity:
         verified.add(node)
     if node in verified:
         seen = set(body.seen_tokens) - {""}

@@ -19,8 +19,10 @@ from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import Layout, RbdLayout, draft_path, pool_root
 from blixard.hypervisor.storage.drivers import StorageDrivers
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolRecord, PoolSpec
 from tests.hypervisor.hosts import guest_directory
 from tests.hypervisor.rbd_disks import RbdPool, differing_sectors
+from tests.support.storage.ceph import rbd_pool_spec
 
 MIB = 1 << 20
 IMAGE = (b"\xee" * (5 * MIB)).ljust(9 * MIB, b"\0") + b"\xdd" * 1024
@@ -36,11 +38,13 @@ class Store:
         if pool is None:
             directory = pool_root(str(root), "0" * 16, "n1", shared=True)
             self.layout = Layout(directory)
+            self.pool = PoolRecord(spec=PoolSpec(path=str(root), shared=True), id="0" * 16)
             for path in (directory, self.layout.vms, self.layout.volumes):
                 make_directory(path)
         else:
             drivers.rbd.use_pools(pool.find_connection)
             self.layout = pool.layout
+            self.pool = PoolRecord(spec=rbd_pool_spec(pool.connection), id=pool.connection.pool_id)
         self.volume = str(self.layout.volume(str(uuid.uuid4())))
         self.driver: StorageDriver = drivers.driver(self.volume)
         self._image = root / hashlib.sha256(IMAGE).hexdigest()
@@ -185,3 +189,22 @@ async def test_sparse_disk_of_terabytes_uses_space_only_for_its_data(store: Stor
         assert extents.total_bytes(reader.extents) <= 4 * MIB
         assert await reader.read(size_bytes - 512, 512) == b"\3" * 512
     await driver.remove_volume(store.volume)
+
+
+async def test_only_complete_disks_are_listed(store: Store) -> None:
+    driver, root = store.driver, store.overlay()
+    await driver.create_root_disk(root)
+    for path in (store.volume, draft_path(store.overlay().path)):
+        await driver.create_volume(path, MIB)
+    listed = await driver.list_disks(store.pool, "n1", in_thread)
+    assert {disk.path: disk.is_volume for disk in listed} == {root.path: False, store.volume: True}
+    assert str(store.layout.root_disk(listed[0].uuid)) == root.path
+
+
+async def test_a_writer_is_a_client_until_it_closes_the_disk(store: Store) -> None:
+    driver, path = store.driver, store.volume
+    assert not await driver.clients(path, in_thread)
+    async with driver.open_writer(path, MIB, None):
+        (client,) = await driver.clients(path, in_thread)
+    assert client.host == ("" if store.pool.spec.capabilities.files else "127.0.0.1")
+    assert not await driver.clients(path, in_thread)

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.host import pools as pool_files
-from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.layout import Layout, root_of
+from blixard.hypervisor.storage.drivers import StorageDrivers
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolSpec
 from blixard.reconcile.pools.access import PoolAccess
-from blixard.reconcile.pools.paths import root_of
 from blixard.state.cluster import ClusterState
 
 
@@ -35,7 +35,9 @@ async def test_a_probe_does_not_reuse_a_result_from_before_an_unmount(
         return sizes
 
     monkeypatch.setattr(pool_files, "measure", measure_slowly)
-    access = PoolAccess("n1", Layout(tmp_path), ClusterState, partial(asyncio.sleep, 0, 0))
+    access = PoolAccess(
+        "n1", Layout(tmp_path), ClusterState, partial(asyncio.sleep, 0, 0), StorageDrivers()
+    )
     earlier = asyncio.get_running_loop().create_task(access.probe(pool, "token"))
     await asyncio.to_thread(measured.wait)
     mount_point.rename(tmp_path / "unmounted")

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.host.layout import root_of
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import PurgeDeletedVm, SetVmRetention
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.standby import Protect
 from blixard.model.vm_recovery import RecoverVm
-from blixard.reconcile.pools.paths import root_of
 from blixard.scheduler.replication.failover import plan_failover
 from tests.reconcile.pools.test_hosts import fail_over, hosts, request_pool, root_file, wait_moved
 from tests.support.clusters.in_process_hosts import Hosts

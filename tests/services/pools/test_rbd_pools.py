@@ -106,7 +106,7 @@ async def find_problem(node: InProcessNode, kind: ProblemKind) -> Problem:
 async def test_a_slow_a_hung_and_a_full_ceph_are_problems(
     empty: InProcessNode, ceph: Ceph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.reconcile.pools.ceph_access.STATUS_SECONDS", 1.0)
+    monkeypatch.setattr("blixard.hypervisor.storage.rbd_health.STATUS_SECONDS", 1.0)
     small = ceph.add_rbd_pool("small")
     await put(empty, rbd_pool_spec(small), small.key)
 

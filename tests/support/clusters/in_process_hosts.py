@@ -226,7 +226,14 @@ class Host:
         self.permits.open()
         self.backend = FakeBackend(self.root / "fake", faults=self.faults)
         await self.backend.open()
-        pools = PoolAccess(self.name, self.layout, lambda: self.log.state, self.read_index, SECRETS)
+        pools = PoolAccess(
+            self.name,
+            self.layout,
+            lambda: self.log.state,
+            self.read_index,
+            self.backend.drivers,
+            SECRETS,
+        )
         self.backend.use_rbd_pools(pools.find_connection)
         ports = ReconcilePorts(
             node=self.name,

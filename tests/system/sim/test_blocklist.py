@@ -27,8 +27,8 @@ async def _only_what_ceph_lists(ports: Any, vm: Any) -> None:
     await _fence_previous_node(ports, replace(vm, ceph_clients=None))
 
 
-async def _without_lock_owners(*arguments: Any, with_lock_owners: bool) -> None:
-    await _fence(*arguments, with_lock_owners=False)
+async def _without_lock_owners(*arguments: Any, **options: bool) -> None:
+    await _fence(*arguments, **options | {"with_lock_owners": False})
 
 
 async def _as_if_off(ports: Any, vm: Any, guest: object) -> None:

@@ -20,7 +20,12 @@ from unittest.mock import patch
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.ceph.blocklist import ImageLock
+from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.hypervisor.host.layout import RbdLayout
+from blixard.hypervisor.storage import rbd_fencing
+from blixard.hypervisor.storage.drivers import StorageDrivers
 from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.commands import Body
@@ -38,6 +43,8 @@ from tests.system.sim.model_check import DEPTH_MAX, ModelCheck, SearchResult
 from tests.system.sim.moves.cluster import NODES, VM
 
 START, RECORD, TAKE_OVER = "start the guest", "record the clients", "take the VM over"
+_CONNECTION = CephConnection(pool_id="0" * 16, monitors=(), pool="vms", user="", key="")
+_DISK = str(RbdLayout(_CONNECTION.pool, _CONNECTION.pool_id).root_disk(VM))
 
 
 class Job(NamedTuple):
@@ -95,11 +102,14 @@ class _Run:
 
     @property
     def pools(self) -> SimpleNamespace:
-        ceph = SimpleNamespace(
-            connection=lambda pool: pool.id, fenced=set(), fencing_slots=asyncio.Semaphore()
+        drivers = StorageDrivers()
+        drivers.rbd.use_pools(lambda pool_id: _CONNECTION)
+        return SimpleNamespace(
+            drivers=drivers,
+            fenced_clients=set(),
+            paths=SimpleNamespace(disk=lambda disk: _DISK),
+            clients=lambda disk: drivers.rbd.clients(_DISK, in_thread),
         )
-        paths = SimpleNamespace(state=self.state(), disk=lambda disk: "rbd:vms/root")
-        return SimpleNamespace(ceph=ceph, paths=paths)
 
     async def read_index(self) -> None:
         self._known = self._call("read the log")
@@ -126,7 +136,7 @@ class _Run:
     async def next_call(self) -> tuple[Any, ...] | None:
         """Return the job's next call, or None if the job has ended."""
         try:
-            with patch.object(ceph_fencing, "blocklist", self):
+            with patch.object(rbd_fencing, "blocklist", self):
                 await self._work()
         except _NextCallError as call:
             return call.args

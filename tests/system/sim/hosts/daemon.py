@@ -13,6 +13,7 @@ from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.host.permit_files import PermitFiles
+from blixard.hypervisor.storage.drivers import StorageDrivers
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -80,7 +81,9 @@ class Daemon:
             host.root / "run", host.root, boot=str(host.boots), issuer=f"c {host.name}"
         )
         permits.open()
-        pools = PoolAccess(host.name, host.layout, replica.state, replica.read_index)
+        pools = PoolAccess(
+            host.name, host.layout, replica.state, replica.read_index, StorageDrivers()
+        )
         self.ports = ReconcilePorts(
             node=host.name,
             state=replica.state,

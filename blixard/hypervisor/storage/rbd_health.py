@@ -1,6 +1,6 @@
-"""Decrypts the keys of RBD pools, and remembers whether Ceph responds to this node.
+"""Examines RBD pools, and remembers whether Ceph responds to this node.
 
-The pool loop calls `refresh`. All other loops get the latest result from `probe` at once, so an
+The pool loop calls `examine`. All other loops get the latest result from `probe` at once, so an
 unreachable Ceph neither delays them nor makes them pile up processes.
 """
 
@@ -8,24 +8,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable
 from typing import NamedTuple
 
 from msgspec import UNSET
 
 from blixard.hypervisor.ceph import blocklist, probe
-from blixard.hypervisor.ceph.connection import CephConnection, connection_to
+from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.ceph.probe import PoolStatus
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolRecord
-from blixard.model.replicated.secret import ceph_key_of
-from blixard.security.secretbox import SecretBox
+from blixard.model.pool import PoolRecord, PoolReport
 
 STATUS_SECONDS = 30.0
 """How often a node reads the capacity and the health, which costs a second of CPU time."""
 SLOW_PROBES = 3
 """After how many slow probes in a row a pool gets a warning."""
-FENCING_CONCURRENCY = 4
-"""For how many VMs a node fences clients at a time. Each client needs a process of its own."""
 
 
 class _Result(NamedTuple):
@@ -35,29 +32,35 @@ class _Result(NamedTuple):
     problem: str = ""
 
 
-class CephAccess:
-    """This node's access to its RBD pools. `fenced` has the clients that it has fenced."""
+class RbdHealth:
+    """The state of this node's RBD pools."""
 
-    def __init__(self, secrets: SecretBox | None) -> None:
-        self._secrets = secrets
+    def __init__(self, connection: Callable[[PoolRecord], CephConnection]) -> None:
+        self._connection = connection
         self._results: dict[str, _Result] = {}
         self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._slow_probes: dict[str, int] = defaultdict(int)
         self._blocklist_tests: dict[tuple[str, int], tuple[bool, float]] = {}
-        self.fencing_slots = asyncio.Semaphore(FENCING_CONCURRENCY)
-        self.fenced: set[str] = set()
 
-    def connection(self, pool: PoolRecord) -> CephConnection:
-        """Return an RBD pool's connection settings, with the decrypted key.
+    async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
+        """Implement `NetworkStorageDriver.examine`."""
+        last = pool.reports.get(node, PoolReport())
+        try:
+            status = await self._refresh(pool)
+            may_blocklist = await self._may_blocklist(pool)
+        except BlixardError as error:
+            return PoolReport(
+                token=last.token, problem=error.message, may_blocklist=last.may_blocklist
+            )
+        return PoolReport(
+            token=status.identity,
+            size_mib=status.size_mib,
+            free_mib=status.free_mib,
+            warning=status.warning or UNSET,
+            may_blocklist=may_blocklist,
+        )
 
-        :raises BlixardError: FAILED_PRECONDITION if the key cannot be decrypted.
-        """
-        assert self._secrets is not None
-        assert pool.ceph_key is not UNSET
-        key = self._secrets.open(pool.ceph_key, ceph_key_of(pool.id))
-        return connection_to(pool.spec, pool.id, key)
-
-    async def refresh(self, pool: PoolRecord) -> PoolStatus:
+    async def _refresh(self, pool: PoolRecord) -> PoolStatus:
         """Examine a pool now.
 
         :raises BlixardError: UNAVAILABLE with the pool's problem.
@@ -71,7 +74,7 @@ class CephAccess:
         return self._latest(pool)
 
     async def probe(self, pool: PoolRecord) -> tuple[int, int]:
-        """Return a pool's size and free space in MiB as last examined. Raises like `refresh`."""
+        """Return a pool's size and free space in MiB as last examined. Raises like `_refresh`."""
         if pool.id not in self._results:
             async with self._locks[pool.id]:
                 if pool.id not in self._results:
@@ -79,7 +82,7 @@ class CephAccess:
         status = self._latest(pool)
         return status.size_mib, status.free_mib
 
-    async def may_blocklist(self, pool: PoolRecord) -> bool:
+    async def _may_blocklist(self, pool: PoolRecord) -> bool:
         """Return whether the pool's user may add to Ceph's blocklist.
 
         A test that succeeds changes Ceph's OSD map, so only a failed test is repeated.
@@ -89,7 +92,7 @@ class CephAccess:
         key, now = (pool.id, pool.revision), asyncio.get_running_loop().time()
         is_allowed, retry_time = self._blocklist_tests.get(key, (False, now))
         if not is_allowed and now >= retry_time:
-            is_allowed = await blocklist.may_fence(self.connection(pool))
+            is_allowed = await blocklist.may_fence(self._connection(pool))
             self._blocklist_tests[key] = is_allowed, now + STATUS_SECONDS
         return is_allowed
 
@@ -104,7 +107,7 @@ class CephAccess:
     async def _examine(self, pool: PoolRecord) -> _Result:
         now, last = asyncio.get_running_loop().time(), self._results.get(pool.id)
         try:
-            connection = self.connection(pool)
+            connection = self._connection(pool)
             await probe.check_response(connection)
             is_slow = asyncio.get_running_loop().time() - now > probe.SLOW_SECONDS
             self._slow_probes[pool.id] = self._slow_probes[pool.id] + 1 if is_slow else 0
