@@ -31,6 +31,7 @@ from tests.system.compatibility.generated_logs import Effects, apply_entry
 from tests.system.compatibility.version import V0_16
 
 Log = tuple[bytes, list[tuple[bytes, Effects]]]
+_REPETITIONS = 40
 
 
 @dataclass
@@ -40,6 +41,12 @@ class Comparison:
     entries: int = 0
     accepted: Counter[str] = field(default_factory=Counter)
     differences: dict[str, str] = field(default_factory=dict)
+    order_dependent: dict[str, str] = field(default_factory=dict)
+    """Results that vary with the random order of a table, also within one version.
+
+    A mutated snapshot can break an invariant, such as that only one drain is active. Such a result
+    is a bug only if a cluster can reach the snapshot.
+    """
 
 
 def released_logs(commit: str, *, seed: int, count: int, all_levels: bool = False) -> Iterator[Log]:
@@ -66,23 +73,34 @@ def released_logs(commit: str, *, seed: int, count: int, all_levels: bool = Fals
 def compare(logs: Iterable[Log]) -> Comparison:
     """Apply each log with the current code, up to the log's first difference."""
     comparison = Comparison()
-    for snapshot, entries in logs:
-        state = codec.decode(snapshot)
-        for payload, released in entries:
-            command = c.decode(payload)
-            kind = type(command.body).__name__
-            state, current = apply_entry(state, payload)
+    for log in logs:
+        for payload, released in log[1]:
             comparison.entries += 1
             if msgspec.msgpack.decode(released["outcome"])["code"] is None:
-                comparison.accepted[kind] += 1
-            if current != released:
-                part = next(part for part in released if released[part] != current[part])
-                old, new = (msgspec.msgpack.decode(side[part]) for side in (released, current))
-                for path, change in list(_changes(old, new, part)) or [(part, "another encoding")]:
-                    example = f"{change} (level {command.level})"
-                    comparison.differences.setdefault(f"{kind}: {path}", example)
-                break
+                comparison.accepted[type(c.decode(payload).body).__name__] += 1
+        found = _first_difference(log)
+        if found.keys() <= comparison.differences.keys():
+            continue
+        if all(_first_difference(log) == found for _ in range(_REPETITIONS)):
+            comparison.differences |= found
+        else:
+            comparison.order_dependent |= found
     return comparison
+
+
+def _first_difference(log: Log) -> dict[str, str]:
+    snapshot, entries = log
+    state = codec.decode(snapshot)
+    for payload, released in entries:
+        state, current = apply_entry(state, payload)
+        for part in (part for part in released if released[part] != current[part]):
+            command = c.decode(payload)
+            old, new = (msgspec.msgpack.decode(side[part]) for side in (released, current))
+            return {
+                f"{type(command.body).__name__}: {path}": f"{change} (level {command.level})"
+                for path, change in list(_changes(old, new, part)) or [(part, "another encoding")]
+            }
+    return {}
 
 
 def _changes(old: Any, new: Any, path: str) -> Iterator[tuple[str, str]]:
@@ -107,6 +125,8 @@ def main() -> int:
     result = compare(
         released_logs(args.commit, seed=args.seed, count=args.logs, all_levels=args.all_levels)
     )
+    for subject, example in sorted(result.order_dependent.items()):
+        print(f"not counted, because the order of a table decides: {subject}: {example}")
     for subject, example in sorted(result.differences.items()):
         print(f"{subject}: {example}")
     print(
