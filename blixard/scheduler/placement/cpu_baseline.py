@@ -36,6 +36,19 @@ the target has the same virtualization features.
 EXCLUDED_FEATURES = _REMOVED_BY_UPDATES | _NESTED_VIRTUALIZATION
 """Features that a new CPU baseline omits, even if all hosts have them."""
 
+_IMPLIED_BY_QEMU = frozenset(
+    {
+        *("abm", "arat", "clflushopt", "f16c", "pclmuldq", "pku", "rdrand", "xsaveopt", "xsaves"),
+        *("cx16", "lahf_lm", "movbe", "pdpe1gb", "popcnt", "rdtscp", "ss", "sse4a", "x2apic"),
+        *("arch-capabilities", "ibrs-all", "mds-no", "rdctl-no", "skip-l1dfl-vmentry"),
+    }
+)
+"""Features that some CPU model has in QEMU, but not in libvirt's definition of that model.
+
+A guest gets such a feature on each host that has it, unless the baseline disables the feature.
+libvirt refuses a name that it does not know, and every supported version knows these names.
+"""
+
 _MACHINE = re.compile(r"pc-q35-[a-z]*([0-9]+(?:\.[0-9]+)+)")
 
 
@@ -70,8 +83,10 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
     if not candidates:
         return None
     closest = min(candidates, key=lambda cpu: (len(cpu.added) + len(cpu.missing), cpu.model))
+    on_some_hosts = {feature for host in hosts for feature in host.features} - common
     return replace(
         closest,
+        missing=tuple(sorted({*closest.missing, *on_some_hosts & _IMPLIED_BY_QEMU})),
         accelerator=accelerator,
         features=tuple(sorted(common)),
         address_bits=min(host.address_bits for host in hosts),

@@ -57,7 +57,22 @@ def test_the_guest_has_the_model_of_the_oldest_host(
     names: tuple[str, ...], model: str, missing: tuple[str, ...]
 ) -> None:
     found = common(*names)
-    assert (found.model, found.missing) == (model, missing)
+    assert found.model == model
+    assert set(missing) <= set(found.missing)
+    on_some_host = {feature for name in names for feature in cpu(name).features}
+    assert set(found.missing) - set(missing) <= on_some_host - set(found.features)
+
+
+def test_feature_that_only_qemus_model_has_is_disabled() -> None:
+    """libvirt's Cascadelake-Server lacks pku, and QEMU's model of that name has the feature."""
+    host = cpu("cascade_lake")
+    lacking = replace(
+        host, features=tuple(set(host.features) - {"pku"}), added=tuple(set(host.added) - {"pku"})
+    )
+    having = replace(host, features=(*lacking.features, "pku"), added=(*lacking.added, "pku"))
+    found = common_cpu("kvm", [having, lacking])
+    assert found is not None
+    assert "pku" in found.missing
 
 
 def test_model_unknown_to_one_libvirt_is_not_chosen() -> None:
