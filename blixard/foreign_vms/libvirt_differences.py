@@ -16,6 +16,7 @@ from blixard.foreign_vms.machine import (
 from blixard.foreign_vms.text import attribute
 from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 from blixard.model.hardware import QEMU_GENERATION_ID, QEMU_SMBIOS_UUID
+from blixard.model.vhost import QEMU_WITHOUT_RING_RESET
 
 _UNSUPPORTED_DEVICES = {
     "sound": "the sound card",
@@ -167,7 +168,7 @@ def differences(
 def _is_identity_argument(argument: Element) -> bool:
     value = argument.get("value", "")
     uuid = value.removeprefix(QEMU_SMBIOS_UUID).removeprefix(QEMU_GENERATION_ID)
-    return value in {"-smbios", "-device"} or bool(parse_uuid(uuid))
+    return value in {"-smbios", "-device", *QEMU_WITHOUT_RING_RESET} or bool(parse_uuid(uuid))
 
 
 def _device_differences(root: Element) -> Iterator[str]:

@@ -8,6 +8,8 @@ from blixard.model.base import Value
 
 NIC_MODELS_LEVEL = 19
 """The feature level from which nodes report `HostOffer.missing_nic_models`."""
+RUNNING_HARDWARE_LEVEL = 21
+"""The feature level from which nodes report `HostOffer.vhost_features` and `VmReport.cpu`."""
 
 
 class HostCpu(Value, frozen=True):
@@ -38,9 +40,12 @@ class HostOffer(Value, frozen=True):
     `cpu_models` are the named models for which the host has every feature, sorted. The field is
     UNSET before CPU_MODELS_LEVEL.
     `missing_nic_models` are the values of `NicModel` that the host's QEMU was built without.
+    `vhost_features` is the bit mask of the virtio features that the kernel's vhost-net supports;
+    UNSET if the node does not use vhost-net, or before RUNNING_HARDWARE_LEVEL.
     """
 
     machines: tuple[str, ...]
     cpu: HostCpu
     cpu_models: tuple[str, ...] | UnsetType = UNSET
     missing_nic_models: tuple[str, ...] | UnsetType = UNSET
+    vhost_features: int | UnsetType = UNSET

@@ -32,6 +32,7 @@ class ProblemKind(StrEnum):
     CLOCK_SKEW = "clock_skew"
     NODE_DISK_LOW = "node_disk_low"
     NODE_MEMORY_LOW = "node_memory_low"
+    NODE_BELOW_BASELINE = "node_below_baseline"
     NODE_CORDONED = "node_cordoned"
     NETWORK_UNAVAILABLE = "network_unavailable"
     POOL_UNAVAILABLE = "pool_unavailable"

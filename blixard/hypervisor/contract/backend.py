@@ -40,6 +40,7 @@ from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import ClusterNetworks
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
+from blixard.model.platform import RunningCpu
 
 __all__ = [
     "ACTIVE_STATES",
@@ -122,6 +123,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param platform: the number of the CPU baseline (the cluster's common CPU model and machine
         type) that the guest booted with; 0 for none.
     :param cpu_model: the `Domain.cpu_model` that the guest booted with; '' while off.
+    :param cpu: how the running guest's CPU differs from its named model; None if unknown.
     :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
     :param other_accelerator: the persistent definition was written for a different accelerator (KVM
         or TCG) than the backend now uses.
@@ -153,6 +155,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     machine: str = ""
     platform: int = 0
     cpu_model: str = ""
+    cpu: RunningCpu | None = None
     leased: Mapping[str, str] = {}
     other_accelerator: bool = False
     streaming: bool = False

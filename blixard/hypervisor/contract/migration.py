@@ -229,6 +229,12 @@ class MigrationBackend(Protocol):
         offline migration is no alternative then, because the guest cannot be shut down.
         """
 
+    async def guest_vhost_features(self, uuid: str) -> int:
+        """Return the mask of the `blixard.model.vhost.KERNEL_FEATURES` that the guest uses now.
+
+        Raises `unresponsive_error` if the guest's process hangs.
+        """
+
     async def guest_qemu_version(self, uuid: str) -> int | None:
         """Return the major version of the guest's QEMU process; None if the guest is off.
 

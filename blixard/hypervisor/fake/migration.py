@@ -129,6 +129,12 @@ class FakeMigration(FakeDomains):
         self._require_record(uuid)
         return self.faults.live_migration_blocker(uuid)
 
+    async def guest_vhost_features(self, uuid: str) -> int:
+        self._begin_call("guest_vhost_features", check_uuid(uuid))
+        if self._require_record(uuid).state not in (DomainState.RUNNING, DomainState.PAUSED):
+            return 0
+        return self.faults.vhost_features
+
     async def guest_qemu_version(self, uuid: str) -> int | None:
         self._begin_call("guest_qemu_version", check_uuid(uuid))
         if self._require_record(uuid).state not in (DomainState.RUNNING, DomainState.PAUSED):

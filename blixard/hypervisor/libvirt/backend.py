@@ -257,6 +257,7 @@ class LibvirtBackend:
         self.abort_migration = outgoing.abort_migration
         self.reclaim_guest = outgoing.reclaim_guest
         self.live_migration_blocker = outgoing.live_migration_blocker
+        self.guest_vhost_features = outgoing.guest_vhost_features
         self.guest_qemu_version = outgoing.guest_qemu_version
         self.receive = incoming.receive
         self.has_arrived = incoming.has_arrived

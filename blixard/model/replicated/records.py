@@ -22,6 +22,7 @@ from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
+from blixard.model.platform import RunningCpu
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
@@ -59,6 +60,7 @@ class VmReport(Value, frozen=True):
     UNSET before STREAMING_LEVEL).
 
     `cpu_model` is the value of `VmSpec.cpu_model` that the running guest started with, or UNSET.
+    `cpu` is UNSET if the guest has exactly its baseline's CPU, or before RUNNING_HARDWARE_LEVEL.
     """
 
     state: VmState = VmState.CREATING
@@ -75,6 +77,7 @@ class VmReport(Value, frozen=True):
     platform: int | UnsetType = UNSET
     streaming: bool | UnsetType = UNSET
     cpu_model: str | UnsetType = UNSET
+    cpu: RunningCpu | UnsetType = UNSET
 
 
 class Cloning(Value, frozen=True):

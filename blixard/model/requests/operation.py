@@ -130,6 +130,7 @@ class MeasureVmReply(Value, frozen=True):
     `why_not_native` explains why native TLS with `probe_target` is impossible; '' if it works.
     `replicas` lists the replicas that a migration might use.
     `data_path` is what a migration to `probe_target` would use; None from version 0.13.0.
+    `vhost_features` is the bit mask that the guest uses; 0 if no node can lack such a feature.
     """
 
     disk_bytes: int = 0
@@ -137,6 +138,7 @@ class MeasureVmReply(Value, frozen=True):
     why_not_native: str = ""
     replicas: tuple[ReplicaMeasurement, ...] = ()
     data_path: DataPathChoice | None = None
+    vhost_features: int = 0
 
     def replica_use(self, node: str) -> ReplicaUse | None:
         """Return how a migration to `node` would use the replica there; None if not measured."""

@@ -31,6 +31,7 @@ class PlatformMember(Value, frozen=True):
     machine: str = ""
     lacks: str = ""
     cpu_models: tuple[str, ...] = ()
+    vhost_features: tuple[str, ...] = ()
 
 
 class GetPlatformRequest(Value, frozen=True):

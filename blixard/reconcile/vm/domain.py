@@ -22,7 +22,7 @@ from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
-from blixard.scheduler.placement.platform import guest_cpu_on
+from blixard.scheduler.placement.guest_cpu import boot_cpu
 from blixard.state.cluster import ClusterState
 
 
@@ -112,7 +112,7 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
     """Return the machine type and CPU that the guest gets if it starts on `node`."""
     if not record.platform or (platform := state.platforms.get(record.platform)) is None:
         return None
-    cpu = guest_cpu_on(platform, state.nodes.get(node))
+    cpu = boot_cpu(platform, state.nodes.get(node))
     return GuestPlatform(
         number=platform.number,
         machine=platform.machine,

@@ -303,6 +303,7 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
         platform=(on and observed.platform) or UNSET,
         streaming=observed.streaming or UNSET,
         cpu_model=(on and observed.cpu_model) or UNSET,
+        cpu=(on and observed.cpu) or UNSET,
     )
 
 

@@ -20,6 +20,7 @@ from blixard.reconcile.vm.plan import (
     without_domain,
 )
 from blixard.reconcile.vm.streaming import streaming_message
+from blixard.scheduler.placement.guest_cpu import reported_cpu
 from blixard.state.pools.locks import lost_lock_advice
 
 _log = structlog.get_logger(__name__)
@@ -46,6 +47,9 @@ class VmReporter:
             new_report = replace(new_report, saved=UNSET)
         if self._ports.state().level < PLATFORM_LEVEL:
             new_report = replace(new_report, machine=UNSET, platform=UNSET)
+        if new_report.cpu:
+            cpu = reported_cpu(self._ports.state(), self._ports.node, new_report)
+            new_report = replace(new_report, cpu=cpu)
         if new_report == record.report:
             return
         outcome = await self._ports.propose(ReportVm(uuid=self._uuid, report=new_report))

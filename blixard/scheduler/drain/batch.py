@@ -28,6 +28,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.volume import MIB
+from blixard.scheduler.migration import vhost
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.scheduler.placement.onto_replica import uses_replica
@@ -54,6 +55,7 @@ class VmMeasurement(NamedTuple):
     bytes: int = 0
     live_blocker: str = ""
     changed_bytes: Mapping[str, int] = {}
+    vhost_features: int = 0
 
     def bytes_to(self, node: str) -> int:
         """Return the bytes of the disks that a migration to `node` sends."""
@@ -158,12 +160,14 @@ def plan_migration_step(
 def _excluded_nodes(
     state: ClusterState, vm: VmRecord, options: BatchOptions, measured: VmMeasurement
 ) -> Mapping[str, str]:
-    """Return the nodes excluded by policy or by measured disk size, with the reasons.
+    """Return the nodes excluded by policy or by the measurement, with the reasons.
 
     The migration planner cannot exclude these nodes itself, because it sees only the cluster state.
     The caller's policy results and the measured sizes are not in that state.
     """
     excluded = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
+    if measured.vhost_features:
+        excluded |= vhost.incompatible_nodes(state, measured.vhost_features)
     per_mille = state.placement_rules.free_disk_per_mille
     for node, disk_space in state.rooms.items() if measured.bytes else ():
         disk_bytes = copied_share(state, vm, "", measured.bytes_to(node))

@@ -19,6 +19,12 @@ from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.vm import VmSpec
 from blixard.scheduler.placement import cpu_baseline
 from blixard.scheduler.placement.cpu_baseline import machine_version
+from blixard.scheduler.placement.guest_cpu import (
+    address_blocker,
+    cpu_kind,
+    guest_cpu_on,
+    running_cpu,
+)
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
@@ -78,18 +84,6 @@ def unreported_nodes(nodes: Iterable[NodeRecord]) -> list[str]:
 def is_same_hardware(platform: Platform, other: Platform) -> bool:
     """Return whether two platforms present the same hardware to guests."""
     return replace(platform, number=other.number, created_at_ms=other.created_at_ms) == other
-
-
-def cpu_kind(node: NodeRecord) -> tuple[str, str]:
-    """Return the kind of CPU that guests have on a node: (accelerator, CPU vendor)."""
-    return node.accelerator, node.cpu.vendor if node.cpu else ""
-
-
-def guest_cpu_on(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | None:
-    """Return a platform's guest CPU on a node; None if guests get the host's own CPU."""
-    if platform is None or node is None:
-        return None
-    return next((cpu for cpu in platform.cpus if cpu.kind == cpu_kind(node)), None)
 
 
 def platform_blocker(platform: Platform, node: NodeRecord) -> str:
@@ -161,7 +155,8 @@ def requested_platform(
     if why := platform_blocker(current, state.nodes[record.node]):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"node {record.node} does not support platform {current.number}: {why}",
+            f"node {record.node} does not support platform {current.number}: {why}. Run "
+            "'blixard cluster platform --raise' first",
             field="platform",
         )
     return current.number
@@ -181,6 +176,26 @@ def check_cpu_model(spec: VmSpec, node: NodeRecord) -> None:
             "platform --cpu-models'",
             field="spec.cpu_model",
         )
+
+
+def check_address_bits(
+    state: ClusterState, spec: VmSpec, platform: Platform | None, node: NodeRecord
+) -> None:
+    """Raise FAILED_PRECONDITION if QEMU would refuse the VM's memory with this platform."""
+    if not (why := address_blocker(spec, platform, node)):
+        return
+    cpu = guest_cpu_on(platform, node)
+    limiting = sorted(
+        other.name
+        for other in state.nodes.values()
+        if cpu
+        and other.cpu
+        and (cpu_kind(other), other.cpu.address_bits) == (cpu.kind, cpu.address_bits)
+    )
+    if limiting and not address_blocker(spec, None, node):
+        why += f" (the baseline is limited by {', '.join(limiting)})"
+    field = "spec.max_memory_mib" if spec.max_memory_mib else "spec.memory_mib"
+    raise BlixardError(Code.FAILED_PRECONDITION, why, field=field)
 
 
 def cpu_model_warnings(state: ClusterState, record: VmRecord, spec: VmSpec) -> tuple[str, ...]:
@@ -243,6 +258,8 @@ def start_blocker(record: VmRecord, target: NodeRecord, platforms: Mapping[int, 
     if why := _nic_model_blocker(record.spec, target):
         return f"machine: {why}: choose another node, or change the VM's nic_model"
     platform = platforms.get(record.platform or 0)
+    if why := address_blocker(record.spec, platform, target):
+        return f"cpu: {why}"
     if platform is None or platform.machine in target.machines:
         return ""
     if not target.offer:
@@ -320,24 +337,44 @@ def _cpu_blocker(
                 "not support: use --offline"
             )
         cpu = GuestCpu(model=model, address_bits=0 if cpu is None else cpu.address_bits)
-    if cpu is None or _cpu_mismatch(cpu, source.cpu):  # the guest has the host's own CPU
+    if cpu is None:  # the guest has the host's own CPU
         if _guest_visible_cpu(source.cpu) == _guest_visible_cpu(target.cpu):
             return ""
-        option = "--cpu-model ''" if model else "--platform current"
         return (
             f"cpu: {record.name} uses its host's CPU, and {target.name} has a different CPU: use "
-            f"--offline, or run blixard vm update {record.name} {option} and restart the VM"
+            f"--offline{_baseline_advice(record, source, target, platforms)}"
         )
     if cpu_kind(source) != cpu_kind(target):
         return (
             f"cpu: the CPU vendor is {source.cpu.vendor} on {source.name} and {target.cpu.vendor} "
             f"on {target.name}: use --offline"
         )
-    mismatch = _cpu_mismatch(cpu, target.cpu)
+    mismatch = _cpu_mismatch(running_cpu(cpu, record.report, source.cpu), target.cpu)
     return (
         f"cpu: {target.name} cannot run {record.name}, because {mismatch}: use --offline"
+        f"{_baseline_advice(record, source, target, platforms)}"
         if mismatch
         else _cores_blocker(record, source, target)
+    )
+
+
+def _baseline_advice(
+    record: VmRecord, source: NodeRecord, target: NodeRecord, platforms: Mapping[int, Platform]
+) -> str:
+    """Return how to give a guest a CPU that both nodes have, as the end of a sentence."""
+    if cpu_kind(source) != cpu_kind(target):
+        return ""
+    current = platforms.get(max(platforms, default=0))
+    needs_new_platform = (
+        current is None
+        or (record.report.platform == current.number and not record.report.cpu_model)
+        or any(platform_blocker(current, node) for node in (source, target))
+    )
+    first = "blixard cluster platform --raise, then " if needs_new_platform else ""
+    model = " --cpu-model ''" if record.report.cpu_model == HOST_CPU_MODEL else ""
+    return (
+        f", or run {first}blixard vm update {record.name} --platform current{model} and restart "
+        "the VM"
     )
 
 

@@ -137,6 +137,8 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     nics.check_nics(state, node, None, spec.nics)
     spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
     platform_number, first_platform = platform.platform_for_new_vm(state, node)
+    baseline = first_platform or state.platforms.get(platform_number or 0)
+    platform.check_address_bits(state, spec, baseline, node)
     record = replace(
         draft,
         spec=spec,

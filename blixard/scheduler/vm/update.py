@@ -273,6 +273,13 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if spec.nic_model is not record.spec.nic_model and record.node in state.nodes:
         platform.check_nic_model(spec, state.nodes[record.node])
     new_platform = platform.requested_platform(state, record, desired.platform)
+    if new_platform or (spec.most_memory_mib, spec.cpu_model) != (
+        record.spec.most_memory_mib,
+        record.spec.cpu_model,
+    ):
+        number = record.platform if new_platform is msgspec.UNSET else new_platform
+        baseline = state.platforms.get(number or 0)
+        platform.check_address_bits(state, spec, baseline, state.nodes[record.node])
     home = _new_home_node(state, record, desired)
     same_platform_and_home = new_platform is home is msgspec.UNSET
     retried = [] if changed else _failed_fields(record, desired)

@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import Platform
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord
+from blixard.model.vhost import feature_names
 from blixard.scheduler.placement import platform as platforms
 from blixard.scheduler.placement.cpu_baseline import common_machine
 from blixard.services.base.context import CallContext, Decision
@@ -83,4 +84,5 @@ def _node_capabilities(node: NodeRecord, current: Platform | None) -> r.Platform
         cpu_models=node.cpu_models,
         machine=common_machine([node.machines]),
         lacks=blocker,
+        vhost_features=tuple(feature_names((node.offer and node.offer.vhost_features) or 0)),
     )

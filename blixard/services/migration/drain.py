@@ -243,6 +243,7 @@ def to_vm_measurement(reply: r.MeasureVmReply) -> VmMeasurement:
     return VmMeasurement(
         bytes=reply.disk_bytes,
         live_blocker=reply.why_not_live,
+        vhost_features=reply.vhost_features,
         changed_bytes={replica.node: reply.bytes_to(replica.node) for replica in reply.replicas},
     )
 

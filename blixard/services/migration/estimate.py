@@ -29,6 +29,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.operation import ReplicaMeasurement
 from blixard.model.vm import Power, SnapshotState
 from blixard.scheduler.migration import estimate as migration_estimate
+from blixard.scheduler.migration import vhost
 from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.scheduler.placement.onto_replica import replica_blocker, uses_replica
 from blixard.services.base.context import CallContext
@@ -55,11 +56,13 @@ async def measure_for_migration(
     except BlixardError as error:
         message = f"VM {vm.name} cannot migrate: {error.message}"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="vm_name") from error
-    if measurement is not None and migration.way is MigrationWay.LIVE and measurement.why_not_live:
+    if measurement is None or migration.way is not MigrationWay.LIVE:
+        return measurement
+    incompatible = vhost.incompatible_nodes(node_ctx.state, measurement.vhost_features)
+    if why := measurement.why_not_live or incompatible.get(migration.target):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} cannot be live-migrated, only migrated offline: "
-            f"{measurement.why_not_live}",
+            f"VM {vm.name} cannot be live-migrated, only migrated offline: {why}",
             field="offline",
             reason=Reason.OFFLINE_ONLY,
         )
@@ -194,6 +197,9 @@ async def _measure_local_vm(
         why_not_live=blocker or _snapshot_blocker(node_ctx.state, vm),
         replicas=tuple(replicas),
     )
+    if vhost.has_uncommon_features(node_ctx.state, vm.node):
+        features = await node_ctx.hypervisor().guest_vhost_features(vm.uuid)
+        reply = replace(reply, vhost_features=features)
     if not request.probe_target:
         return reply
     migrations = node_ctx.guest_ports().migrations

@@ -21,6 +21,7 @@ from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform
 from blixard.scheduler.placement import platform as platforms
 from blixard.scheduler.placement.filters import check_new_vm
+from blixard.scheduler.placement.guest_cpu import guest_cpu_on
 from blixard.state.cluster import ClusterState
 from tests.support.vm.cpus import cpu, machines
 
@@ -83,7 +84,7 @@ def test_each_kind_of_node_has_its_own_cpu() -> None:
         ("kvm", "Intel", "Haswell-noTSX"),
         ("tcg", "AMD", "EPYC"),
     ]
-    assert platforms.guest_cpu_on(found, NEW) == found.cpus[1]
+    assert guest_cpu_on(found, NEW) == found.cpus[1]
 
 
 def test_vms_get_no_platform_until_all_nodes_have_reported() -> None:
@@ -165,7 +166,7 @@ def test_migration_checks_use_the_platform_that_the_guest_booted_with() -> None:
     assert platforms.live_migration_blocker(reverted, OLD, NEW, TABLE) == ""
 
 
-def test_guest_on_a_host_below_its_platform_is_treated_as_using_the_host_cpu() -> None:
+def test_guest_on_a_host_below_its_platform_can_leave_that_host() -> None:
     """The host has lost a CPU feature through an update."""
     assert NEW.cpu
     features = tuple(set(NEW.cpu.features) - {"avx512f"})
@@ -173,10 +174,11 @@ def test_guest_on_a_host_below_its_platform_is_treated_as_using_the_host_cpu() -
     newer = replace(NEW, name="c")
     started = vm(2, "pc-q35-10.0")
     assert platforms.live_migration_blocker(started, NEW, newer, TABLE) == ""
-    assert platforms.live_migration_blocker(started, downgraded, newer, TABLE).startswith("cpu: ")
+    assert platforms.live_migration_blocker(started, downgraded, newer, TABLE) == ""
     blocker = platforms.live_migration_blocker(started, newer, downgraded, TABLE)
     assert blocker.startswith("cpu: b cannot run web1")
     assert "avx512f" in blocker
+    assert "platform --raise, then blixard vm update web1 --platform current" in blocker
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
 from blixard.model.replicated import commands as c
+from blixard.model.vhost import KERNEL_FEATURES
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.services.migration.estimate import measure_for_migration, with_estimate
 from tests.support.clusters.in_process_node import InProcessNode
@@ -193,3 +194,21 @@ async def test_clone_and_resize_errors_name_the_running_migration(node: InProces
         name="data", expect_revision=node.state.volumes["data"].revision, size_mib=2
     )
     assert f"operation {begun.id}" in (await node.propose(grow)).message
+
+
+async def test_guest_avoids_a_kernel_only_if_it_uses_a_vhost_feature_that_the_kernel_lacks(
+    node: InProcessNode,
+) -> None:
+    linux_6_1, older = 0x33D008000, node.state.nodes["n2"]
+    assert older.offer
+    older = replace(older, offer=replace(older.offer, vhost_features=linux_6_1))
+    await node.propose(c.PutNode(node=older), "n2")
+    node.backend.faults.vhost_features = linux_6_1
+    assert (await node.call("VmService/MigrateVm", PLAN)).operation.way is MigrationWay.LIVE
+
+    node.backend.faults.vhost_features |= KERNEL_FEATURES["VIRTIO_F_RING_RESET"]
+    for method, request in (("VmService/MigrateVm", PLAN), (DRAIN, r.DrainNodeRequest(name="n1"))):
+        with pytest.raises(BlixardError, match="RING_RESET, which vhost-net on node n2 lacks"):
+            await node.call(method, request)
+    offline = await node.call("VmService/MigrateVm", replace(PLAN, offline=True))
+    assert offline.operation.target == "n2"

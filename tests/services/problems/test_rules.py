@@ -22,7 +22,9 @@ from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import CordonRecord, RoomRecord
+from blixard.model.platform import Platform
 from blixard.model.problem import ProblemKind, Severity
+from blixard.model.replicated.commands import PutPlatform
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
@@ -43,6 +45,7 @@ from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.services.problems.rules import RESTORE_QUORUM, truncate
 from blixard.services.problems.service import LIST_METHODS
 from tests.cli.test_conventions import parse
+from tests.scheduler.placement.test_platform import OLD
 from tests.services.problems.world import RELAY, World
 from tests.state.notification_history import put_target
 from tests.support.remedies import advised_commands, find
@@ -64,6 +67,12 @@ def on_pool(world: World) -> None:
 def lose_bridge(world: World) -> None:
     world.commit(PutNetwork(spec=NetworkSpec(name="lan", bridge="br0")))
     world.report_health("n2", networks={"lan": "the host has no bridge br0: create the bridge"})
+
+
+def fall_below_baseline(world: World) -> None:
+    for name, node in world.state.nodes.items():
+        world.put("nodes", name, replace(node, offer=OLD.offer))
+    world.commit(PutPlatform(platform=Platform(number=1, machine="pc-q35-10.0")))
 
 
 def fail_notifications(world: World) -> None:
@@ -180,6 +189,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("clock_skew", "node/n2", "on n2", [clocks(n2=MemberClock(ahead_ms=-DAY_MS, wrong=True))]),
     ("clock_skew", "cluster", "compare both",
      [clocks(n1=MemberClock(), n2=MemberClock(ahead_ms=DAY_MS))]),
+    ("node_below_baseline", "node/n2", "platform --raise", [fall_below_baseline]),
     ("network_unavailable", "network/lan", "update lan --node n1 --node n3", [lose_bridge]),
     ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
     ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),

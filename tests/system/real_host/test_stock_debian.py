@@ -45,6 +45,11 @@ def test_a_vm_runs_on_kvm_under_apparmor(host: RealHost, client: Client, vm: str
     assert denials(host) == []
 
 
+def test_the_confined_daemon_reads_the_features_of_vhost_net(client: Client) -> None:
+    (member,) = client.platform().members
+    assert "VIRTIO_F_RING_RESET" in member.vhost_features
+
+
 def test_a_running_vm_is_backed_up_to_nfs(host: RealHost, client: Client, vm: str) -> None:
     host.run(NFS)
     try:

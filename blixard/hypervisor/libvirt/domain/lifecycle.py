@@ -37,6 +37,7 @@ from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.secure_boot import prepare_variables
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.domain.states import domain_state
+from blixard.hypervisor.libvirt.networks import vhost
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
 from blixard.hypervisor.libvirt.networks.nics import update_mtus
@@ -127,6 +128,7 @@ def start(
             update_mtus(connect, domain, networks)
         check_volumes(domain)
         if not (domain.isActive() or is_saved(domain)):
+            vhost.prepare_boot(connect, domain)
             prepare_variables(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
         tune_for_boot(connect, domain)
         if shared := list(filter(is_shared, _disk_paths(domain))):

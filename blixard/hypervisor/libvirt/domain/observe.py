@@ -146,6 +146,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         machine="" if live is None else live.machine,
         platform=0 if live is None else live.platform,
         cpu_model="" if live is None else live.cpu_model,
+        cpu=None if live is None else live.cpu,
         leased=addresses.leased,
         other_accelerator=definitions.has_other_accelerator(definition),
         streaming=is_streaming,

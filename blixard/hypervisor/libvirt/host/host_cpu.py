@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.errors import is_connection_lost
-from blixard.hypervisor.libvirt.host import qemu
+from blixard.hypervisor.libvirt.host import qemu, vhost
 from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.model.host_cpu import HostCpu, HostOffer
 
@@ -34,7 +34,11 @@ def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | Non
     models = cpu_xml.usable_models(connect.getDomainCapabilities(*_selector(accelerator)))
     missing = qemu.missing_nic_models(qemu.read_capabilities(capabilities).emulator)
     return HostOffer(
-        machines=machines, cpu=cpu, cpu_models=models, missing_nic_models=missing or UNSET
+        machines=machines,
+        cpu=cpu,
+        cpu_models=models,
+        missing_nic_models=missing or UNSET,
+        vhost_features=(accelerator is Accelerator.KVM and vhost.kernel_features()) or UNSET,
     )
 
 

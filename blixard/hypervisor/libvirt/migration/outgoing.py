@@ -31,6 +31,7 @@ from blixard.hypervisor.libvirt.migration import (
     console_history,
     offline_files,
     snapshots,
+    vhost,
 )
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration import live as migration
@@ -116,6 +117,11 @@ class OutgoingMigrations:
         )
         await self._check_responsive(uuid)
         return await self._client.guest_pool.call(f"inspect domain {uuid}", query)
+
+    async def guest_vhost_features(self, uuid: str) -> int:
+        query = partial(vhost.guest_features, uuid=check_uuid(uuid), owner=self._client.owner)
+        await self._check_responsive(uuid)
+        return await self._client.guest_pool.call(f"read the NIC features of domain {uuid}", query)
 
     async def guest_qemu_version(self, uuid: str) -> int | None:
         query = partial(

@@ -14,7 +14,7 @@ from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.hardware import HOST_CPU_MODEL
 from blixard.model.host_cpu import HostCpu
-from blixard.model.platform import GuestCpu
+from blixard.model.platform import GuestCpu, RunningCpu
 
 MACHINE = "q35"
 _VERSIONED_PREFIX = f"pc-{MACHINE}-"
@@ -66,6 +66,19 @@ def _guest_cpu(domain: Domain, accelerator: Accelerator) -> GuestCpu | None:
     if domain.cpu_model == HOST_CPU_MODEL:
         return None
     return GuestCpu(model=domain.cpu_model, address_bits=baseline.address_bits if baseline else 0)
+
+
+def read_running_cpu(root: Element) -> RunningCpu | None:
+    """Return the CPU that libvirt recorded in a live definition; None for the host's CPU."""
+    element = root.find("cpu[@mode='custom'][@check='full']")
+    if element is None:
+        return None
+    width = element.find("maxphysaddr")
+    return RunningCpu(
+        added=_features(element, "require"),
+        missing=_features(element, "disable"),
+        address_bits=0 if width is None else int(width.get("bits", "0")),
+    )
 
 
 def usable_models(capabilities: str) -> tuple[str, ...]:

@@ -60,6 +60,7 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import BootDevice, DiskBus, GuestClock
+from blixard.model.platform import RunningCpu
 
 MARK_PREFIX = "blixard"
 _MARK = f"{{{NAMESPACE}}}domain"
@@ -118,6 +119,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     machine: str = ""
     platform: int = 0
     cpu_model: str = ""
+    cpu: RunningCpu | None = None
     addresses: Mapping[str, str] = {}
     accelerator: Accelerator | None = None
     tap_devices: tuple[str, ...] = ()
@@ -210,6 +212,7 @@ def read_definition(xml: str) -> Definition | None:
         machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
         platform=mark.platform,
         cpu_model=mark.cpu_model,
+        cpu=cpu_xml.read_running_cpu(root),
         addresses=mark.addresses,
         accelerator=_ACCELERATOR.get(root.get("type", "")),
         tap_devices=tuple(

@@ -23,14 +23,21 @@ def add_identity(root: Element, domain: Domain) -> None:
         system = SubElement(SubElement(root, "sysinfo", type="smbios"), "system")
         SubElement(system, "entry", name="serial").text = domain.smbios_serial
         SubElement(root.findall("os")[0], "smbios", mode="sysinfo")
-    arguments = []
     if domain.smbios_uuid:
-        arguments += ["-smbios", QEMU_SMBIOS_UUID + domain.smbios_uuid]
+        add_qemu_option(root, "-smbios", QEMU_SMBIOS_UUID + domain.smbios_uuid)
     if domain.generation_uuid:
-        arguments += ["-device", QEMU_GENERATION_ID + domain.generation_uuid]
-    if arguments:
+        add_qemu_option(root, "-device", QEMU_GENERATION_ID + domain.generation_uuid)
+
+
+def add_qemu_option(root: Element, option: str, value: str) -> bool:
+    """Add an option to QEMU's command line. Return False if the definition already has it."""
+    command_line = root.find(_COMMAND_LINE)
+    if command_line is None:
         command_line = SubElement(root, _COMMAND_LINE)
-        command_line.extend(Element(_ARGUMENT, value=value) for value in arguments)
+    if any(argument.get("value") == value for argument in command_line):
+        return False
+    command_line.extend(Element(_ARGUMENT, value=text) for text in (option, value))
+    return True
 
 
 def replace_generation_id(definition: Element, generation_uuid: str) -> bool:
