@@ -46,7 +46,18 @@ def _read_memory(root: Path) -> tuple[int, int]:
     """Return the bytes of memory that are not available, and the total."""
     rows = (line.split() for line in (root / "proc/meminfo").read_text().splitlines())
     kib = {row[0]: int(row[1]) for row in rows}
-    return (kib["MemTotal:"] - kib["MemAvailable:"]) * 1024, kib["MemTotal:"] * 1024
+    used_bytes = (kib["MemTotal:"] - kib["MemAvailable:"]) * 1024 - _reclaimable_arc_bytes(root)
+    return max(used_bytes, 0), kib["MemTotal:"] * 1024
+
+
+def _reclaimable_arc_bytes(root: Path) -> int:
+    """Return how much of its cache ZFS releases on demand. MemAvailable does not include that."""
+    try:
+        lines = (root / "proc/spl/kstat/zfs/arcstats").read_text().splitlines()
+    except OSError:
+        return 0
+    values = {row[0]: row[-1] for row in map(str.split, lines) if row}
+    return max(int(values.get("size", 0)) - int(values.get("c_min", 0)), 0)
 
 
 def _read_disks(root: Path) -> tuple[int, int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.usage import UsageCounters
@@ -66,3 +67,15 @@ def test_this_host_can_be_read() -> None:
     counters = read_host_counters()
     assert counters.cpus == os.cpu_count()
     assert 0 < counters.memory_used_bytes < counters.memory_total_bytes
+
+
+@pytest.mark.parametrize(("arc_kib", "used_kib"), [(50, 600), (500, 200), (900, 0)])
+def test_zfs_cache_above_its_minimum_is_available(
+    tmp_path: Path, arc_kib: int, used_kib: int
+) -> None:
+    make_host(tmp_path, eth0_parent="pci0")
+    stats = tmp_path / "proc/spl/kstat/zfs/arcstats"
+    stats.parent.mkdir(parents=True)
+    header = "9 1 0x01 147 39984 5 6\nname  type data\n"
+    stats.write_text(f"{header}c_min  4  {100 << 10}\nsize  4  {arc_kib << 10}\nl2_size  4  7\n")
+    assert read_host_counters(tmp_path).memory_used_bytes == used_kib << 10
