@@ -8,6 +8,7 @@ from datetime import timedelta
 from blixard.cli.doctor.accelerator import check_accelerator
 from blixard.cli.doctor.backup_stores import check_backup_stores
 from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
+from blixard.cli.doctor.disk_cache import check_disk_cache
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guard import check_guard
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
@@ -17,6 +18,7 @@ from blixard.cli.doctor.problems import check_problems
 from blixard.cli.doctor.relays import check_paths, check_relays
 from blixard.cli.doctor.scratch_space import check_scratch_space
 from blixard.cli.doctor.web_ui import check_web_ui
+from blixard.hypervisor.host.direct_io import CHECKSUMMING_FILE_SYSTEMS
 
 PYTHON_MIN = (3, 11)
 FREE_BYTES_MIN = 1 << 30
@@ -46,6 +48,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_ports,
         check_storage,
         check_direct_io,
+        check_disk_cache,
         check_scratch_space,
         check_native_tls,
         check_backup_stores,
@@ -388,8 +391,10 @@ def check_storage(facts: Facts) -> Iterator[Finding]:
 
 
 def check_direct_io(facts: Facts) -> Iterator[Finding]:
-    """Check for O_DIRECT, which is used for guests' disks if it is supported."""
-    if facts.storage.direct_io is None:
+    """Check for O_DIRECT, which is used for guests' disks if it is supported and safe."""
+    if (filesystem := facts.storage.filesystem) in CHECKSUMMING_FILE_SYSTEMS:
+        yield _ok("direct-io", f"O_DIRECT is unsafe on {filesystem}, so guests start without it")
+    elif facts.storage.direct_io is None:
         yield _warn(
             "direct-io",
             f"not tested: {facts.storage.checked_path} is not writable",
@@ -401,7 +406,7 @@ def check_direct_io(facts: Facts) -> Iterator[Finding]:
         yield _warn(
             "direct-io",
             f"{facts.storage.filesystem} lacks O_DIRECT: guest disks fill the page cache",
-            "use ext4, xfs or btrfs for node.data_dir",
+            "use ext4 or xfs for node.data_dir",
         )
 
 

@@ -127,6 +127,15 @@ class Storage:
 
 
 @dataclass(frozen=True, kw_only=True)
+class DirectDisk:
+    """A disk on btrfs or ZFS to which a running guest writes with O_DIRECT."""
+
+    guest: str
+    path: str
+    filesystem: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class Certificate:
     """The node's certificate. `problem` explains why it cannot be read."""
 
@@ -264,3 +273,4 @@ class Facts:
     native_tls: NativeTlsFacts | None = None
     guard: GuardFacts | None = None
     web_ui: WebUiFacts | None = None
+    direct_disks: tuple[DirectDisk, ...] = ()

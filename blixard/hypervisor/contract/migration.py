@@ -36,7 +36,10 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param cards: the source type (as in libvirt's XML) and source name of each NIC, by MAC address.
     :param owner: the owner to record in the domain's metadata, which identifies the backend that
         manages the domain.
-    :param direct_io: whether the disks can be opened with O_DIRECT.
+    :param direct_io: whether to open all disks with O_DIRECT. Used only if one of the hosts has a
+        version before 0.17.0.
+    :param buffered_disks: the paths of the disks that must be opened without O_DIRECT; None if the
+        target has a version before 0.17.0.
     :param name: the domain's name on the target. The name on the source differs if the VM was
         renamed while its guest was running.
     :param live: True for a live migration, False for an offline migration.
@@ -63,6 +66,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     accepts_snapshots: bool = False
     root_path: str = ""
     base_format: str = ""
+    buffered_disks: tuple[str, ...] | None = None
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -14,14 +13,13 @@ from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.host import image_socket
 from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
-from blixard.hypervisor.host.files import supports_direct_io
-from blixard.hypervisor.host.layout import VmFiles, is_shared_file
-from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import lookup, names, tpm_state
+from blixard.hypervisor.libvirt.domain.disk_tuning import with_cache_modes
 from blixard.hypervisor.libvirt.domain.hotplug import update
 from blixard.hypervisor.libvirt.migration import snapshots
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
@@ -29,7 +27,6 @@ from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
 from blixard.hypervisor.libvirt.xml.rbd import with_connections
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model.errors import BlixardError, Code
 
 
 @dataclass(frozen=True)
@@ -63,8 +60,10 @@ class DomainCalls:
         await self.exports.before_volume_change(domain, running=False)
         async with prepare_storage(domain, self.client.storage.create_root_disk):
             await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
-            cache = await _cache_mode(domain)
-            xml = domain_xml(domain, self.accelerator, cache, self.client.owner, self.networks)
+            xml = domain_xml(
+                domain, self.accelerator, CacheMode.NONE, self.client.owner, self.networks
+            )
+            xml = await asyncio.to_thread(with_cache_modes, xml, domain)
             define = partial(
                 domains.define,
                 domain=domain,
@@ -85,7 +84,6 @@ class DomainCalls:
             domain=domain,
             owner=self.client.owner,
             networks=self.networks,
-            cache=await _cache_mode(domain),
             find_connection=self.client.storage.rbd.connection,
         )
 
@@ -136,31 +134,3 @@ class DomainCalls:
             await remove_storage(directory)
             await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_state_directory)
         self.monitor.remove(uuid)
-
-
-async def _cache_mode(domain: Domain) -> CacheMode:
-    """Choose the cache mode: O_DIRECT if the overlay, base image and volumes all support it."""
-    direct = await asyncio.to_thread(_can_use_direct_io, domain)
-    if not direct and any(map(is_shared_file, domain.disk_paths)):
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            "a VM on a shared pool needs O_DIRECT for its image and for all of its disks: keep "
-            "them on file systems that support it",
-        )
-    return CacheMode.NONE if direct else CacheMode.WRITEBACK
-
-
-def _can_use_direct_io(domain: Domain) -> bool:
-    volumes = [Path(disk.path) for disk in domain.disks if not is_rbd(disk.path)]
-    # A missing file is reported when it is used.
-    existing = [path for path in volumes if path.exists()]
-    if is_rbd(domain.overlay.path):
-        return supports_direct_io(*existing)
-    overlay, base = Path(domain.overlay.path), Path(domain.overlay.base_path)
-    if not domain.overlay.is_streamed:
-        return supports_direct_io(overlay, base, *existing)
-    # The base image is still being fetched, so its file does not exist yet. The guest reads the
-    # image over NBD for now, and keeps its cache mode when it switches to the file. Therefore test
-    # a temporary file on the file system that will hold the image.
-    with tempfile.TemporaryFile(dir=next(filter(Path.exists, base.parents))) as probe:
-        return supports_direct_io(overlay, Path(f"/proc/self/fd/{probe.fileno()}"), *existing)

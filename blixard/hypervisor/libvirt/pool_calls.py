@@ -23,6 +23,7 @@ from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import block_copy
+from blixard.hypervisor.libvirt.live_cache import end_unsafe_direct_io
 from blixard.hypervisor.storage.copying import base_bytes
 from blixard.model.errors import BlixardError, Code
 
@@ -80,7 +81,7 @@ class PoolCalls:
             if is_cancelled:
                 await self._call(move, block_copy.cancel)
             elif state.is_ready:
-                await self._call(move, block_copy.pivot)
+                await self._call(move, partial(block_copy.pivot, adjust_cache=end_unsafe_direct_io))
             else:
                 await asyncio.sleep(POLL_SECONDS)
             state = await self._call(move, block_copy.inspect)

@@ -106,10 +106,14 @@ def cancel(connect: Any, /, *, move: DiskMove, owner: str) -> None:
     domain.blockJobAbort(target(_disk(from_xml(definition_xml(domain, live=True)), move)), 0)
 
 
-def pivot(connect: Any, /, *, move: DiskMove, owner: str) -> None:
+def pivot(
+    connect: Any, /, *, move: DiskMove, owner: str, adjust_cache: Callable[[Any, str], None]
+) -> None:
     """Pause the guest and switch it to the copy, which QEMU completes and flushes first."""
     domain = require_managed(connect, move.uuid, owner)
     root = from_xml(definition_xml(domain, live=True))
+    # Until the pivot, QEMU writes the copy from its own buffers, for which O_DIRECT is safe.
+    adjust_cache(domain, move.target)
     note = VmFiles(domain_directory(root)).move_note
     if not note.exists():
         write_private(note, b"" if domain.state()[0] == libvirt.VIR_DOMAIN_PAUSED else _RESUME)

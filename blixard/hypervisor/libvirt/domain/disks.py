@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.domain import rbd_disks
 from blixard.hypervisor.libvirt.domain.disk_tuning import tune_disk
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
-from blixard.hypervisor.libvirt.xml.domain import CacheMode
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_directory
 from blixard.hypervisor.libvirt.xml.hardware import scsi_controller
 from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
 from blixard.hypervisor.libvirt.xml.machine import read_sizes
@@ -37,9 +37,7 @@ _DETACH_TIMEOUT_SECONDS = 15.0
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
 
 
-def update_disks(
-    running: Any, domain: Domain, cache: CacheMode, find_connection: ConnectionLookup
-) -> None:
+def update_disks(running: Any, domain: Domain, find_connection: ConnectionLookup) -> None:
     """Detach and attach volumes and change media until the running guest matches `domain`.
 
     Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
@@ -53,7 +51,7 @@ def update_disks(
     )
     for disk in domain.disks:
         if disk.path not in attached:
-            _attach(running, disk, cache, domain.io_limits, find_connection)
+            _attach(running, disk, domain.io_limits, find_connection)
     unreleased += _change_disc(running, domain.cdrom)
     # The driver disc needs a second CD-ROM drive. A guest that was started without that drive gets
     # the drive and the disc at its next start.
@@ -118,9 +116,7 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
     return [f"volume {disks_xml.volume_name(attached[path])}" for path in unreleased]
 
 
-def _attach(
-    running: Any, disk: Disk, cache: CacheMode, limits: IoLimits, find_connection: ConnectionLookup
-) -> None:
+def _attach(running: Any, disk: Disk, limits: IoLimits, find_connection: ConnectionLookup) -> None:
     if not is_rbd(disk.path):
         require_size(Path(disk.path))
     give_to_qemu(running.connect(), paths=[disk.path])
@@ -131,9 +127,9 @@ def _attach(
             Code.FAILED_PRECONDITION,
             f"the running guest has SATA disks: restart it to attach volume {disk.name}",
         )
-    element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
+    element = disks_xml.disk_element(disk, disks_xml.free_target(root), CacheMode.NONE.value, bus)
     disks_xml.copy_queues(root, element)
-    tune_disk(element)
+    tune_disk(element, domain_directory(root))
     add_disk_limits(element, limits)
     rbd_disks.prepare(running.connect(), element, find_connection)
     try:

@@ -16,7 +16,7 @@ from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.resize import resize
 from blixard.hypervisor.libvirt.networks.nics import renew_leases, update_nics
 from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
-from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, CacheMode, mark_xml, read_definition
+from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms, queue_count
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
@@ -31,7 +31,6 @@ def update(
     domain: Domain,
     owner: str,
     networks: NetworkTable,
-    cache: CacheMode,
     find_connection: ConnectionLookup,
 ) -> None:
     """Apply all hot-pluggable changes, then record `domain.revision` in the live metadata.
@@ -62,7 +61,7 @@ def update(
             ),
             lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),
-            lambda: update_disks(running, domain, cache, find_connection),
+            lambda: update_disks(running, domain, find_connection),
             lambda: persist_addresses(connect, running),
         )
         if live is not None:

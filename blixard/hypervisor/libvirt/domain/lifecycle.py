@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
 )
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy
 from blixard.hypervisor.libvirt.domain import rbd_disks
-from blixard.hypervisor.libvirt.domain.disk_tuning import tune_for_boot
+from blixard.hypervisor.libvirt.domain.disk_tuning import tune_disks, tune_for_boot
 from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
 from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
@@ -120,7 +120,7 @@ def start(
             )
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
-        nics = _update_saved_nics(domain, definition.nics) if is_saved(domain) else definition.nics
+        nics = _update_saved(domain, definition.nics) if is_saved(domain) else definition.nics
         check_security_groups(uuid, nics, networks)
         check_former_networks(nics, definition.nics, networks)
         prepare(connect, nics, networks, owner, definition.addresses)
@@ -312,10 +312,8 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
     domain.openConsole(None, stream, flags)
 
 
-def _update_saved_nics(
-    domain: Any, current: tuple[NicDefinition, ...]
-) -> tuple[NicDefinition, ...]:
-    """Update the NICs in a managed save to the VM's current networks.
+def _update_saved(domain: Any, current: tuple[NicDefinition, ...]) -> tuple[NicDefinition, ...]:
+    """Update a managed save to the VM's current networks, and tune its disks.
 
     Return the NICs that the guest starts with.
     """
@@ -325,7 +323,7 @@ def _update_saved_nics(
         if error.get_error_code() != libvirt.VIR_ERR_OPERATION_FAILED:
             raise
         return current  # libvirt discards an incomplete save file, and boots the guest
-    if use_current_networks(saved, current):
+    if use_current_networks(saved, current) | tune_disks(saved):
         domain.managedSaveDefineXML(to_xml(saved))
     return read_nics(saved)
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from blixard.hypervisor.contract.backend import Domain, Overlay
 from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
@@ -20,12 +19,13 @@ from blixard.hypervisor.disks.volume_files import create_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_path, check_uuid
 from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
-from blixard.hypervisor.host.files import file_errors, make_directory, supports_direct_io
-from blixard.hypervisor.host.layout import VmFiles, is_in_pool, is_shared
+from blixard.hypervisor.host.files import file_errors, make_directory
+from blixard.hypervisor.host.layout import VmFiles, is_in_pool, is_shared, is_shared_file
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import rbd_disks, shared_disks, tpm_state
+from blixard.hypervisor.libvirt.domain.disk_tuning import buffered_disks
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration import console_history, offline_files, snapshots
 from blixard.hypervisor.libvirt.migration import live as migration
@@ -87,6 +87,8 @@ class IncomingMigrations:
 
     async def _layout(self, domain: Domain, *, live: bool) -> TargetLayout:
         nics = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
+        await asyncio.to_thread(_make_disk_directories, domain)
+        buffered = await asyncio.to_thread(buffered_disks, domain)
         return TargetLayout(
             name=domain.name,
             directory=domain.directory,
@@ -98,7 +100,8 @@ class IncomingMigrations:
             volumes={disk.name: disk.path for disk in domain.disks},
             cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
             owner=self.client.owner,
-            direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
+            direct_io=not buffered or any(map(is_shared_file, domain.disk_paths)),
+            buffered_disks=buffered,
             live=live,
             accepts_snapshots=True,
         )
@@ -285,18 +288,9 @@ async def _rebase_root_disk(overlay: Overlay) -> None:
     check_existing(overlay, header)
 
 
-def _can_use_direct_io(domain: Domain) -> bool:
-    """Return whether O_DIRECT works for the base image and the domain's disks.
-
-    The disks do not exist yet, so temporary files are tested in their place.
-    """
-    # Skip shared pools, because a node accepts a shared pool only if O_DIRECT works there.
+def _make_disk_directories(domain: Domain) -> None:
     directories = {Path(disk.path).parent for disk in domain.disks if not is_shared(disk.path)}
     if not is_shared(domain.overlay.path):
         directories.add(Path(domain.overlay.path).parent.parent)
-    with ExitStack() as probes:
-        files = [Path(domain.overlay.base_path)]
-        for directory in directories:
-            make_directory(directory)
-            files.append(Path(probes.enter_context(NamedTemporaryFile(dir=directory)).name))
-        return supports_direct_io(*files)
+    for directory in directories:
+        make_directory(directory)

@@ -23,6 +23,7 @@ from blixard.hypervisor.contract.migration import (
     already_running_error,
     unresponsive_error,
 )
+from blixard.hypervisor.host.direct_io import has_data_checksums
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command
 from blixard.hypervisor.libvirt.connection.errors import (
@@ -94,7 +95,7 @@ def migrate(
     options, flags = data_path_options(sockets, native)
     parameters: dict[str, Any] = dict(options)
     flags |= FLAGS
-    if (copied := disks_to_copy(live)) is not None:
+    if (copied := disks_to_copy(live, is_exported=has_data_checksums)) is not None:
         # libvirt refuses a migration as unsafe unless libvirt recognizes the file system as shared.
         # Overriding that check is safe: the nodes have verified that they see the same storage
         # pool, and `disks_to_copy` has checked the cache mode.

@@ -28,6 +28,7 @@ from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved, save_path
+from blixard.hypervisor.libvirt.live_cache import end_unsafe_direct_io
 from blixard.hypervisor.libvirt.migration.xml import remove_overlays
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
@@ -79,6 +80,8 @@ def create(
         qmp_command(domain, "block-dirty-bitmap-add", node=disk.node, **bitmap)
     overlays = {disk.name: files.overlay(Path(disk.path)) for disk in disks.writable}
     domain.snapshotCreateXML(snapshot_xml(domain.XMLDesc(), overlays), _SNAPSHOT_FLAGS)
+    for overlay in overlays.values():
+        end_unsafe_direct_io(domain, str(overlay))
     # Copy each bitmap's content to the overlay. libvirt has created empty bitmaps of the same names
     # there, and migrates only the overlay's bitmaps.
     layered = {disk.name: disk for disk in inspect_disks(connect, uuid=uuid, owner=owner).disks}

@@ -7,6 +7,7 @@ the guest does not lose the resource silently.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path, PurePosixPath
 from xml.etree.ElementTree import Element
@@ -26,12 +27,12 @@ from blixard.hypervisor.libvirt.xml.disks import (
     DRIVERS,
     disk_paths,
     is_volume,
-    set_io_mode,
+    set_cache_mode,
     target,
     volume_name,
     volumes,
 )
-from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode, root_disk_path
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, root_disk_path
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic, set_source
 from blixard.hypervisor.libvirt.xml.rbd import rbd_sources, source_path
@@ -65,20 +66,24 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
     return to_xml(root)
 
 
-def disks_to_copy(xml: str) -> list[str] | None:
+def disks_to_copy(
+    xml: str, is_exported: Callable[[str], bool] = lambda path: False
+) -> list[str] | None:
     """Return the device names (vda, ...) of the writable disks that are not on shared storage.
 
     Return None if no disk is on shared storage. libvirt then needs no list, and copies all writable
     disks.
+
+    :param is_exported: returns whether other hosts read a shared disk through this host's cache.
     """
     root = from_xml(xml)
     if not any(map(is_shared, disk_paths(root))):
         return None
     copied = []
     for disk in root.iterfind("devices/disk[source]"):
-        if not is_shared(source_path(disk.findall("source")[0])):
+        if not is_shared(path := source_path(disk.findall("source")[0])):
             copied += [target(disk)] if disk.find("readonly") is None else []
-        elif disk.find("driver[@cache='none']") is None:
+        elif disk.find("driver[@cache='none']") is None and not is_exported(path):
             raise _not_migratable_error(f"its shared disk {target(disk)} uses the host's cache")
     return copied
 
@@ -251,10 +256,10 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
     source.set("file", path)
     if name == ROOT_DISK:
         _relocate_base(disk, layout)
-    driver = disk.find("driver")
-    if driver is not None and "cache" in driver.attrib:
-        driver.set("cache", (CacheMode.NONE if layout.direct_io else CacheMode.WRITEBACK).value)
-        set_io_mode(disk)
+    if layout.buffered_disks is None:
+        set_cache_mode(disk, buffered=not (layout.direct_io or is_shared(path)))
+    else:
+        set_cache_mode(disk, buffered=path in layout.buffered_disks)
 
 
 def _relocate_base(disk: Element, layout: TargetLayout) -> None:

@@ -31,6 +31,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_wrong_state,
     suppress_errors,
 )
+from blixard.hypervisor.libvirt.domain.disk_tuning import tune_disks
 from blixard.hypervisor.libvirt.domain.lifecycle import destroy
 from blixard.hypervisor.libvirt.domain.lookup import (
     find_managed,
@@ -309,14 +310,17 @@ def _update_definition(
     """Redefine a memory snapshot so that the guest resumes on the networks of `nics`.
 
     Hot-plugged vCPUs are also marked as present from the start, because QEMU could not load the
-    snapshot otherwise. A `generation_uuid` replaces the snapshot's generation ID.
+    snapshot otherwise. A `generation_uuid` replaces the snapshot's generation ID. The disks are
+    tuned for every snapshot, because a revert can also boot the guest.
     """
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
-    if _power_state(root) is Power.STOPPED or definition is None:
+    if definition is None:
         return
-    changed = pin_added_vcpus(definition)
-    for saved in (definition, *root.iterfind("inactiveDomain")):
+    has_memory = _power_state(root) is not Power.STOPPED
+    changed = has_memory and pin_added_vcpus(definition)
+    changed |= tune_disks(definition)
+    for saved in (definition, *root.iterfind("inactiveDomain")) if has_memory else ():
         changed |= use_current_networks(saved, nics)
         if generation_uuid:
             changed |= replace_generation_id(saved, generation_uuid)

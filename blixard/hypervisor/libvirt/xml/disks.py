@@ -90,6 +90,13 @@ def source_element(path: str) -> Element:
     return source
 
 
+def set_cache_mode(disk: Element, *, buffered: bool) -> None:
+    """Select the page cache or O_DIRECT, and the matching AIO mode, for a root disk or a volume."""
+    if (driver := disk.find("driver[@cache]")) is not None:
+        driver.set("cache", "writeback" if buffered else "none")
+        set_io_mode(disk)
+
+
 def set_io_mode(disk: Element) -> None:
     """Select native AIO for a file that QEMU opens with O_DIRECT.
 

@@ -76,7 +76,7 @@ class CacheMode(StrEnum):
     """How QEMU opens the root disk."""
 
     NONE = "none"  # O_DIRECT: only the guest caches data
-    WRITEBACK = "writeback"  # for file systems without O_DIRECT; a guest's flush still reaches disk
+    WRITEBACK = "writeback"  # uses the host's page cache; a guest's flush still reaches disk
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True):
