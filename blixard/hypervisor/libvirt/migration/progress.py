@@ -1,7 +1,7 @@
 """Computes a live migration's progress and limits from libvirt's statistics. No I/O.
 
-While a migration does not converge, the allowed downtime is doubled repeatedly, up to a ceiling.
-Each doubling is called a *step*.
+While the remaining memory does not fall, the allowed downtime is doubled repeatedly, up to a
+ceiling. Each doubling is called a *step*. The module `convergence` defines rounds and progress.
 """
 
 from __future__ import annotations
@@ -13,19 +13,21 @@ import msgspec
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
+from blixard.hypervisor.libvirt.migration.convergence import Round, Sample
+from blixard.model.syntax.sizes import format_bytes
 
 MIB = 2**20
 
-STEP_ITERATIONS = 2
-"""The number of memory iterations without a switchover after which the next step is due."""
+FINAL_MS = 60_000
+"""The minimum time without progress and without a step before a migration is given up."""
 
-STEP_MS = 2_000
-"""Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
+FULL_THROTTLE_PERCENT = 99
+"""QEMU's auto-converge throttles a guest no further than this."""
 
-FINAL_ITERATIONS, FINAL_MS = 20, 60_000
-"""How long to continue at the maximum allowed downtime before giving up.
+FINAL_ROUNDS = 24
+"""The rounds without progress after which a guest that is not fully throttled is given up.
 
-By then, QEMU's auto-converge has throttled the guest as far as it can.
+Auto-converge needs up to 18 rounds to throttle a guest fully.
 """
 
 QEMU_MAX_DOWNTIME_MS = 2_000_000
@@ -99,6 +101,7 @@ class JobStats(msgspec.Struct, frozen=True, kw_only=True):
     memory_dirty_rate: int = 0
     memory_page_size: int = 0
     memory_iteration: int = 0
+    auto_converge_throttle: int = 0
     downtime: int = 0
 
     @property
@@ -106,6 +109,12 @@ class JobStats(msgspec.Struct, frozen=True, kw_only=True):
         """The bytes sent so far. Compressed memory counts in full, as the remaining memory does."""
         uncompressed = self.memory_normal_bytes + self.memory_constant * _ZERO_PAGE_BYTES
         return self.disk_processed + max(self.memory_processed, uncompressed)
+
+    @property
+    def sample(self) -> Sample:
+        """The values by which the convergence is judged."""
+        sent = self.memory_normal_bytes + self.memory_constant * self.memory_page_size
+        return Sample(self.time_elapsed, sent, self.memory_remaining, self.auto_converge_throttle)
 
 
 def parse_job_stats(stats: Mapping[str, object]) -> JobStats:
@@ -141,8 +150,12 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     """Tracks the allowed downtime, which grows in steps while a migration does not converge.
 
     :param steps: the number of times that the allowed downtime was doubled.
-    :param step_iteration: the memory iteration of the last step; `step_started_ms` is that step's
-        time.
+    :param synchronizations: how often QEMU had synchronized its dirty bitmap at the last poll.
+    :param round_start: the start of the current round; None while no switchover is possible.
+    :param lowest_bytes: the least memory that has remained after a round with progress.
+    :param stalled_rounds: the rounds without progress since `stalled_since_ms`, which is the time
+        of the last step or of the last new value of `lowest_bytes`.
+    :param final_round: the round that showed that the migration cannot converge.
     :param peak_bps: the highest rate at which memory was sent.
     :param busy_ms: the last time at which QEMU had memory to send.
     """
@@ -150,8 +163,12 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
     requested_limits: MigrationLimits
     workload: Workload = Workload()
     steps: int = 0
-    step_iteration: int = 0
-    step_started_ms: int = 0
+    synchronizations: int = 0
+    round_start: Sample | None = None
+    lowest_bytes: int = 0
+    stalled_rounds: int = 0
+    stalled_since_ms: int = 0
+    final_round: Round | None = None
     peak_bps: int = 0
     busy_ms: int = 0
 
@@ -208,7 +225,7 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
 
     def with_limits(self, limits: MigrationLimits, stats: JobStats) -> DowntimePolicy:
         """Return a copy with new limits, and restart the steps."""
-        return replace(self._restart_step(stats), requested_limits=limits, steps=0)
+        return replace(self._without_round(stats), requested_limits=limits, steps=0)
 
     def after_poll(self, stats: JobStats) -> DowntimePolicy:
         """Return the policy, updated with the statistics of a poll.
@@ -217,27 +234,45 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         downtime is zero, because no switchover is possible then.
         """
         if not (self.requested_limits.downtime_ms and stats.memory_total):
-            return self._restart_step(stats)
+            return self._without_round(stats)
         updated = replace(
             self,
             peak_bps=max(self.peak_bps, stats.memory_bps),
             busy_ms=stats.time_elapsed if stats.memory_remaining else self.busy_ms,
+            synchronizations=stats.memory_iteration,
         )
-        due = stats.memory_iteration - self.step_iteration >= STEP_ITERATIONS
-        if self.is_at_maximum or not due or stats.time_elapsed - self.step_started_ms < STEP_MS:
+        if self.round_start is None:
+            # Between two synchronizations, the remaining memory is too low to serve as a minimum.
+            started = replace(updated, round_start=stats.sample, lowest_bytes=stats.memory_total)
+            return started._without_stall(stats.time_elapsed)
+        current = Round(self.round_start, stats.sample)
+        if stats.memory_iteration == self.synchronizations or not current.is_complete:
             return updated
-        return replace(
-            updated,
-            steps=self.steps + 1,
-            step_iteration=stats.memory_iteration,
-            step_started_ms=stats.time_elapsed,
-        )
+        return replace(updated, round_start=current.end)._after_round(current)
 
-    def _restart_step(self, stats: JobStats) -> DowntimePolicy:
-        elapsed = stats.time_elapsed
-        return replace(
-            self, step_iteration=stats.memory_iteration, step_started_ms=elapsed, busy_ms=elapsed
+    def _after_round(self, ended: Round) -> DowntimePolicy:
+        now_ms = ended.end.time_ms
+        if ended.ends_below(self.lowest_bytes):
+            return replace(self._without_stall(now_ms), lowest_bytes=ended.end.remaining_bytes)
+        if ended.ends_below(ended.start.remaining_bytes):
+            # The transfer is catching up after a burst of writes. The stalled rounds still count,
+            # so that a migration whose remaining memory rises and falls forever comes to an end.
+            return self
+        # While even the ceiling is too low, only throttling can help. A step would then merely
+        # lengthen the downtime once the throttling has taken effect.
+        if not self.is_at_maximum and ended.needed_downtime_ms <= self.requested_limits.longest_ms:
+            return replace(self._without_stall(now_ms), steps=self.steps + 1)
+        rounds = self.stalled_rounds + 1
+        is_final = now_ms - self.stalled_since_ms >= FINAL_MS and (
+            rounds >= FINAL_ROUNDS or ended.start.throttle_percent >= FULL_THROTTLE_PERCENT
         )
+        return replace(self, stalled_rounds=rounds, final_round=ended if is_final else None)
+
+    def _without_stall(self, now_ms: int) -> DowntimePolicy:
+        return replace(self, stalled_rounds=0, stalled_since_ms=now_ms, final_round=None)
+
+    def _without_round(self, stats: JobStats) -> DowntimePolicy:
+        return replace(self, round_start=None, final_round=None, busy_ms=stats.time_elapsed)
 
     def convergence_error(self, stats: JobStats) -> str:
         """Return why the migration cannot complete; '' while it still can."""
@@ -247,18 +282,16 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
                 f"all guest memory was sent {idle_ms // 1000} s ago, but QEMU has not started the "
                 "switchover. Migrate the VM with --offline"
             )
-        iterations, step_ms = (
-            stats.memory_iteration - self.step_iteration,
-            stats.time_elapsed - self.step_started_ms,
-        )
-        if not self.is_at_maximum or iterations < FINAL_ITERATIONS or step_ms < FINAL_MS:
+        if (final := self.final_round) is None:
             return ""
-        dirty_bps = stats.memory_dirty_rate * stats.memory_page_size
+        rate = final.sent_bytes * 1000 // final.duration_ms
+        ceiling_ms = max(self.downtime_ms, self.requested_limits.longest_ms)
         return (
-            f"the guest dirties memory at {dirty_bps / MIB:.1f} MiB/s and the transfer rate is "
-            f"{stats.memory_bps / MIB:.1f} MiB/s: the switchover would need "
-            f"{stats.downtime / 1000:.1f} s of downtime, but the limit is "
-            f"{self.downtime_ms / 1000:.1f} s"
+            f"the guest dirties its memory as fast as it is sent ({format_bytes(rate)}/s), with "
+            f"its CPUs throttled by {final.end.throttle_percent}%. The remaining "
+            f"{format_bytes(final.end.remaining_bytes)} do not fit into the longest allowed "
+            f"downtime of {ceiling_ms / 1000:g} s. The guest keeps running on the source. Migrate "
+            "the VM when it is less busy, with more bandwidth, or with --offline"
         )
 
 

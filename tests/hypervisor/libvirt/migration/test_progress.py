@@ -6,13 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
+from blixard.hypervisor.libvirt.migration.convergence import ROUND_MS_MIN
 from blixard.hypervisor.libvirt.migration.progress import (
-    FINAL_ITERATIONS,
     FINAL_MS,
+    FINAL_ROUNDS,
     NO_SWITCHOVER,
     QEMU_MAX_DOWNTIME_MS,
-    STEP_ITERATIONS,
-    STEP_MS,
     DowntimePolicy,
     JobStats,
     QemuLimits,
@@ -71,9 +70,13 @@ def test_progress_is_computed_from_consecutive_samples():
 
 
 def stats_at_step(step: int) -> JobStats:
-    """Return statistics with enough memory iterations and time for `step` downtime increases."""
+    """Return the statistics after `step` rounds without progress."""
     return JobStats(
-        memory_total=1, memory_iteration=step * STEP_ITERATIONS, time_elapsed=step * STEP_MS
+        memory_total=MIB,
+        memory_remaining=MIB,
+        memory_normal_bytes=step * 4 * MIB,
+        memory_iteration=step,
+        time_elapsed=step * ROUND_MS_MIN,
     )
 
 
@@ -91,27 +94,27 @@ def test_downtime_is_raised_up_to_the_limit_for_a_busy_guest():
 @pytest.mark.parametrize(
     "stats",
     [
-        JobStats(memory_total=1, memory_iteration=100 * STEP_ITERATIONS, time_elapsed=STEP_MS - 1),
-        JobStats(memory_total=1, memory_iteration=STEP_ITERATIONS - 1, time_elapsed=100 * STEP_MS),
+        replace(stats_at_step(100), time_elapsed=ROUND_MS_MIN - 1),
+        replace(stats_at_step(100), memory_iteration=0),
+        replace(stats_at_step(1), memory_normal_bytes=MIB // 4),
     ],
-    ids=["many rounds, little time", "few rounds, much time"],
+    ids=["little time", "no synchronization", "little data"],
 )
-def test_raising_the_downtime_needs_both_iterations_and_time(stats: JobStats):
-    policy = DowntimePolicy(requested_limits=MigrationLimits())
-    assert policy.after_poll(stats) == policy
+def test_raising_the_downtime_needs_a_complete_round(stats: JobStats):
+    policy = DowntimePolicy(requested_limits=MigrationLimits()).after_poll(stats_at_step(0))
+    assert policy.after_poll(stats).steps == 0
 
 
 def test_disk_copy_time_does_not_raise_the_downtime():
-    disk_phase = JobStats(disk_total=1, time_elapsed=10 * STEP_MS)
-    policy = DowntimePolicy(requested_limits=MigrationLimits()).after_poll(disk_phase)
-    soon = JobStats(memory_total=1, memory_iteration=STEP_ITERATIONS, time_elapsed=11 * STEP_MS - 1)
-    assert policy.after_poll(soon) == policy
-    assert policy.after_poll(replace(soon, time_elapsed=11 * STEP_MS)).steps == 1
+    policy = DowntimePolicy(requested_limits=MigrationLimits()).after_poll(JobStats(disk_total=1))
+    policy = policy.after_poll(stats_at_step(10))
+    assert policy.steps == 0
+    assert policy.after_poll(stats_at_step(11)).steps == 1
 
 
 def test_requested_downtime_above_the_maximum_is_kept():
     policy = DowntimePolicy(requested_limits=MigrationLimits(downtime_ms=20_000, longest_ms=10_000))
-    assert policy.after_poll(stats_at_step(3)).downtime_ms == 20_000
+    assert policy.after_poll(stats_at_step(0)).after_poll(stats_at_step(3)).downtime_ms == 20_000
 
 
 def test_zero_downtime_limit_holds_the_switchover_once_copying_starts():
@@ -203,27 +206,21 @@ def test_a_migration_that_does_not_switch_with_nothing_left_to_send_fails():
     )
 
 
-def test_convergence_error_explains_the_rates_and_downtime():
+def test_guest_that_is_never_throttled_is_given_up_after_the_final_rounds():
     policy = DowntimePolicy(requested_limits=MigrationLimits(downtime_ms=300, longest_ms=300))
-    busy = JobStats(
-        memory_iteration=FINAL_ITERATIONS,
-        time_elapsed=FINAL_MS,
-        memory_dirty_rate=25600,
-        memory_page_size=4096,
-        memory_bps=50 * MIB,
-        downtime=4200,
+    errors = []
+    for number in range(FINAL_ROUNDS + 1):
+        stats = stats_at_step(10 * number)
+        policy = policy.after_poll(stats)
+        errors.append(policy.convergence_error(stats))
+    assert not any(errors[:-1])
+    assert errors[-1] == (
+        "the guest dirties its memory as fast as it is sent (2.0 MiB/s), with its CPUs throttled "
+        "by 0%. The remaining 1.0 MiB do not fit into the longest allowed downtime of 0.3 s. The "
+        "guest keeps running on the source. Migrate the VM when it is less busy, with more "
+        "bandwidth, or with --offline"
     )
-    assert policy.convergence_error(busy) == (
-        "the guest dirties memory at 100.0 MiB/s and the transfer rate is 50.0 MiB/s: "
-        "the switchover would need 4.2 s of downtime, but the limit is 0.3 s"
-    )
-    assert not policy.convergence_error(JobStats(memory_iteration=FINAL_ITERATIONS))
-    assert not DowntimePolicy(requested_limits=MigrationLimits()).convergence_error(busy), (
-        "the downtime limit can still be raised"
-    )
-    assert not DowntimePolicy(requested_limits=MigrationLimits(downtime_ms=0)).convergence_error(
-        busy
-    )
+    assert not policy.with_limits(MigrationLimits(downtime_ms=0), stats).convergence_error(stats)
 
 
 def test_compressed_memory_counts_in_full() -> None:
