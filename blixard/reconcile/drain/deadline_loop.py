@@ -22,6 +22,7 @@ from blixard.reconcile.migration.deadlines import (
     active_migrations,
     expiry_command,
     migration_obstacle,
+    queue_of,
     queued_progress_key,
 )
 
@@ -66,18 +67,19 @@ class DeadlineLoop:
         active = active_migrations(state)
         for stopwatch in (progress, obstacles):
             stopwatch.keep_only({migration.id for migration in active})
-        due = []
+        due, cluster_limit = [], bool(ports.limits.cluster)
         for migration in active:
-            progress_key = queued_progress_key(
-                migration, active, cluster_limit=bool(ports.limits.cluster)
-            )
+            progress_key = queued_progress_key(migration, active, cluster_limit=cluster_limit)
             elapsed = Elapsed(
                 progress=progress.unchanged_for(migration.id, progress_key, now),
                 obstacle=obstacles.unchanged_for(
                     migration.id, migration_obstacle(state, migration), now
                 ),
             )
-            if command := expiry_command(state, migration, elapsed, ports.stop_timeout_seconds):
+            queue = queue_of(migration, active, cluster_limit=cluster_limit)
+            if command := expiry_command(
+                state, migration, elapsed, ports.stop_timeout_seconds, queue
+            ):
                 due.append(command)
         return due
 

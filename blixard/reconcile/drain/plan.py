@@ -33,10 +33,12 @@ from blixard.reconcile.drain.steps import (
     begin_step,
     count_migrations,
     give_up_step,
+    has_migrated,
     late_arrival_steps,
     refresh_step,
     step_stall_reason,
 )
+from blixard.reconcile.migration.deadlines import active_migrations, outlasting
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.migration.drain import remaining_vms
@@ -51,8 +53,8 @@ The time counts only while no other step makes progress.
 STALLED_SECONDS = 900.0
 """How long an operation may make no progress, even if no obstacle looks permanent.
 
-The guests' shutdown timeout is added to this value. The value exceeds the deadlines of migrations,
-so that a stalled migration expires before the batch operation does.
+The guests' shutdown timeout is added to this value. The time is extended while a migration has a
+longer deadline, so that a stalled migration expires before the batch operation does.
 """
 END_TIMEOUT_SECONDS = 30.0
 """How long an operation that ends early waits for its cancelled migrations to end.
@@ -99,7 +101,7 @@ def plan_next_step(
         else []
     )
     done = steps_ended and not remaining
-    if end := _early_end(operation, inputs, done=done):
+    if end := _early_end(state, operation, inputs, done=done):
         return _finish_operation(state, operation, end, inputs)
     if done:
         return NextStep(
@@ -119,7 +121,7 @@ def _wait_until_drained(
     why = (
         unreachable
         if unreachable and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS
-        else _stall_reason(inputs)
+        else _stall_reason(state, inputs)
     )
     if why:
         end = _EarlyEnd(_S.FAILED, f"guests are still on {drain.source}: {vm_list}; {why}")
@@ -131,9 +133,12 @@ def _wait_until_drained(
     )
 
 
-def _stall_reason(inputs: LeaderInputs) -> str:
+def _stall_reason(state: ClusterState, inputs: LeaderInputs) -> str:
     """Return a message if the operation has missed its progress deadline, or else ''."""
-    limit = STALLED_SECONDS + inputs.stop_timeout_seconds
+    stop_seconds = inputs.stop_timeout_seconds
+    limit = outlasting(
+        STALLED_SECONDS + stop_seconds, state, active_migrations(state), stop_seconds
+    )
     return f"no progress for {roughly(limit)}" if inputs.stalled_seconds >= limit else ""
 
 
@@ -168,7 +173,7 @@ def _begin_next_step(
                     break
     if refusals:
         return NextStep(refusals=refusals)
-    if stalled := _stall_reason(inputs):
+    if stalled := _stall_reason(state, inputs):
         return NextStep(
             _advance_command(
                 operation, operation.message, _expired_steps(state, operation, blocked, stalled)
@@ -234,7 +239,9 @@ class _EarlyEnd(NamedTuple):
     cancels_migrations: bool = True
 
 
-def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) -> _EarlyEnd | None:
+def _early_end(
+    state: ClusterState, operation: OperationRecord, inputs: LeaderInputs, *, done: bool
+) -> _EarlyEnd | None:
     """Return how the operation must end early, or None if it continues.
 
     :param done: whether all of the operation's work is finished.
@@ -243,9 +250,7 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
     if operation.cancel is not UNSET:
         return _EarlyEnd(_S.CANCELLED, "cancelled on request")
     failed = [step for step in operation.plan.steps if step.state is StepState.FAILED]
-    vm_list = _join_truncated(
-        (f"VM {step.name} is still on the node: {step.reason}" for step in failed), "; "
-    )
+    vm_list = _join_truncated((_describe_failure(state, operation, step) for step in failed), "; ")
     if (
         not done
         and operation.plan.deadline_age_ms
@@ -256,6 +261,13 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
     if failed and operation.kind is OperationKind.DRAIN_NODE:
         return _EarlyEnd(_S.FAILED, vm_list, cancels_migrations=False)
     return None
+
+
+def _describe_failure(state: ClusterState, operation: OperationRecord, step: StepRecord) -> str:
+    vm = state.vms.get(step.vm)
+    is_on_source = vm is not None and vm.node == operation.source
+    outcome = "is still on the node" if is_on_source else "was not migrated"
+    return f"VM {step.name} {outcome}: {step.reason}"
 
 
 def _finish_operation(
@@ -350,7 +362,12 @@ def _result_summary(state: ClusterState, operation: OperationRecord) -> str:
     steps = operation.plan.steps
     if not steps:
         return "no VM needed to migrate"
-    moved = sum(step.moves and step.state is StepState.DONE and bool(step.target) for step in steps)
+    unfinished = {migration.id for migration in active_migrations(state)}
+    moved = sum(
+        step.moves and step.state is StepState.DONE and bool(step.target)
+        for step in steps
+        if step.operation not in unfinished
+    )
     parts = [f"{moved} VMs migrated" if moved != 1 else "1 VM migrated"]
     for step in steps:
         if step.state is StepState.FAILED:
@@ -359,6 +376,12 @@ def _result_summary(state: ClusterState, operation: OperationRecord) -> str:
             parts.append(f"{step.name} is stopped until {operation.source} is uncordoned")
         elif step.way is PlannedWay.LEAVE:
             parts.append(f"{step.name} keeps running on the node")
+        elif step.operation in unfinished:
+            parts.append(
+                f"{step.name} has left the node, but its migration has not ended: {step.reason}"
+            )
+        elif step.attempts and has_migrated(state, step):  # the guest may have crashed meanwhile
+            parts.append(f"an earlier attempt for {step.name} failed: {step.reason}")
     return "; ".join(parts)
 
 

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.operation import (
+    MigrationWay,
     OperationKind,
     OperationRecord,
     OperationState,
@@ -105,12 +106,14 @@ class Blocker(NamedTuple):
 def refresh_step(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
     """Return the step, updated from the current state of its VM and its migration."""
     vm = state.vms.get(step.vm)
+    if step.state in {StepState.DONE, StepState.FAILED}:
+        return step
+    if vm is not None and (failover := _failover_reason(state, operation, step, vm)):
+        return replace(step, state=StepState.FAILED, reason=failover)
     if step.state is StepState.RUNNING:
         if step.moves:
             return _refresh_migration_step(state, operation, step)
         return _refresh_power_step(state, operation, step, vm)
-    if step.state is not StepState.WAITING:
-        return step
     if vm is None or vm.deleting:
         return replace(step, state=StepState.DONE, reason="the VM was deleted")
     if step.way is PlannedWay.LEAVE:
@@ -123,6 +126,26 @@ def refresh_step(state: ClusterState, operation: OperationRecord, step: StepReco
     if drained and not is_on(vm) and vm.settled:
         return replace(step, state=StepState.DONE, target="", reason="the VM is stopped")
     return step
+
+
+def has_migrated(state: ClusterState, step: StepRecord) -> bool:
+    """Return whether the step's latest migration has completed."""
+    migration = state.operations.get(step.operation or "")
+    return migration is not None and migration.state is OperationState.COMPLETED
+
+
+def _failover_reason(
+    state: ClusterState, operation: OperationRecord, step: StepRecord, vm: VmRecord
+) -> str:
+    """Describe the failover that took the VM to the step's destination; '' if there was none."""
+    if vm.recovery is UNSET or vm.recovery.at_ms <= operation.created_at_ms:
+        return ""
+    if not _has_arrived(operation, step, vm) or has_migrated(state, step):
+        return ""
+    return (
+        f"the VM failed over from {vm.recovery.source} to {vm.node}, so the guest has lost its "
+        "memory and possibly its latest writes"
+    )
 
 
 def _has_arrived(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
@@ -145,6 +168,12 @@ def _refresh_migration_step(
     if not migration.ended:
         return step
     if migration.state is OperationState.COMPLETED:
+        if step.way is PlannedWay.LIVE and migration.way is MigrationWay.RESTART:
+            why = (
+                f"the guest was restarted on {migration.target}, because {migration.source} failed "
+                "during the switchover"
+            )
+            return replace(step, state=StepState.FAILED, reason=why)
         return replace(step, state=StepState.DONE)
     if migration.state is OperationState.CANCELLED:
         if operation.cancel is UNSET and migration.cancel is not UNSET:

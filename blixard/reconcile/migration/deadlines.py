@@ -9,7 +9,7 @@ A run permit is the fencing token (node and epoch) that allows one node to run a
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -51,6 +51,8 @@ UNREACHABLE_SECONDS = 10.0
 The wait allows for a stale mark: a new leader needs a few seconds to record that the node is
 reachable again.
 """
+EXPIRY_MARGIN_SECONDS = 60.0
+"""The time that an overdue migration gets to end, before the operations that wait for it fail."""
 CANCEL_SECONDS = 5.0
 """How long the leader waits for the source to end a cancelled migration.
 
@@ -100,20 +102,46 @@ def progress_key(migration: OperationRecord) -> tuple[object, ...]:
     return migration.id, migration.turns, migration.state, done, message
 
 
-def queued_progress_key(
+def queue_of(
     migration: OperationRecord, active: Collection[OperationRecord], *, cluster_limit: bool
-) -> tuple[object, ...]:
-    """Like `progress_key`, but the value also changes when a migration ahead in the queue advances.
+) -> list[OperationRecord]:
+    """Return the migration, together with the migrations that can be ahead of it in the queue.
 
     :param cluster_limit: whether a cluster-wide limit applies. Migrations to other targets can then
         be ahead in the queue too.
     """
     if migration.state is not _S.PREPARING:
-        return progress_key(migration)
+        return [migration]
     # Concurrency slots are not granted in order of age, so a younger migration can be ahead as
     # well.
-    ahead = (other for other in active if cluster_limit or other.target == migration.target)
-    return tuple(map(progress_key, ahead))
+    return [other for other in active if cluster_limit or other.target == migration.target]
+
+
+def queued_progress_key(
+    migration: OperationRecord, active: Collection[OperationRecord], *, cluster_limit: bool
+) -> tuple[object, ...]:
+    """Like `progress_key`, but the value also changes when any migration in `queue_of` advances."""
+    return tuple(map(progress_key, queue_of(migration, active, cluster_limit=cluster_limit)))
+
+
+def outlasting(
+    seconds: float,
+    state: ClusterState,
+    awaited: Iterable[OperationRecord],
+    stop_timeout_seconds: int,
+) -> float:
+    """Extend a progress deadline, so that the `awaited` migrations miss their deadlines first.
+
+    A migration with large disks may report no progress for hours. That must not fail the drain or
+    the other migrations that wait for it.
+    """
+    limits = (
+        _deadline_seconds(state, migration, stop_timeout_seconds)
+        for migration in awaited
+        if migration.overdue is UNSET
+    )
+    longest = max(limits, default=0.0)
+    return longest + EXPIRY_MARGIN_SECONDS if longest > seconds else seconds
 
 
 def migration_obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
@@ -126,11 +154,16 @@ def migration_obstacle(state: ClusterState, migration: OperationRecord) -> tuple
 
 
 def expiry_command(
-    state: ClusterState, migration: OperationRecord, elapsed: Elapsed, stop_timeout_seconds: int
+    state: ClusterState,
+    migration: OperationRecord,
+    elapsed: Elapsed,
+    stop_timeout_seconds: int,
+    queue: Iterable[OperationRecord] = (),
 ) -> ExpireOperation | None:
     """Return the command that expires a migration, or None if it has missed no deadline.
 
     :param stop_timeout_seconds: how long a guest may take to shut down.
+    :param queue: the result of `queue_of`.
     """
     if migration.overdue is not UNSET and migration.may_have_left:
         # The migration is already marked overdue, and only the source can safely end it.
@@ -143,6 +176,9 @@ def expiry_command(
     elif unreachable and elapsed.obstacle >= UNREACHABLE_SECONDS:
         reason = unreachable
     elif elapsed.progress >= (limit := _deadline_seconds(state, migration, stop_timeout_seconds)):
+        limit = outlasting(limit, state, queue, stop_timeout_seconds)
+        if elapsed.progress < limit:
+            return None
         reason = _stall_reason(migration, limit)
     else:
         return None

@@ -27,6 +27,7 @@ from blixard.scheduler.placement import replica_warnings
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.migration.drain import has_failed_over
 from blixard.state.placement.cordons import cordon_message, lift_cordon
 
 
@@ -44,9 +45,12 @@ def vms_to_return(state: ClusterState, node: str, selection: Returning) -> list[
             if drain.kind is OperationKind.DRAIN_NODE and drain.source == node and drain.ended
         )
         last = next(drains, None)
+        since_ms = 0 if last is None else last.created_at_ms
         for step in () if last is None or last.plan is UNSET else last.plan.steps:
             vm = state.vms.get(step.vm)
-            if step.state is StepState.DONE and vm is not None and vm.home is UNSET:
+            if vm is None or vm.home is not UNSET:
+                continue
+            if step.state is StepState.DONE or has_failed_over(vm, node, since_ms=since_ms):
                 by_uuid[vm.uuid] = vm
     away = (as_settled(vm) for vm in by_uuid.values() if vm.node != node and not vm.deleting)
     return sorted(away, key=lambda vm: (vm.home is UNSET, *hardest_first_key(vm)))

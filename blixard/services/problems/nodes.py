@@ -12,7 +12,7 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.storage import describe_low_space
 from blixard.state.liveness import unreachable_reason, unreachable_since
-from blixard.state.migration.drain import node_state
+from blixard.state.migration.drain import is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
 
 MEMORY_USED_MAX = 0.95
@@ -47,7 +47,7 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
             role = "witness" if member.witness else "node"
             summary = f"{role} {name} is unreachable" if is_down else ""
         if summary:
-            is_idle = member.witness or node_state(facts.state, name) is NodeState.DRAINED
+            is_idle = member.witness or is_cleanly_drained(facts.state, name)
             yield _problem(
                 name,
                 ProblemKind.NODE_UNREACHABLE,

@@ -67,6 +67,20 @@ def node_state(state: ClusterState, node: str) -> NodeState:
     return NodeState.CORDONED if cordons.possibly_running_vms(state, node) else NodeState.DRAINED
 
 
+def is_cleanly_drained(state: ClusterState, node: str) -> bool:
+    """Return whether a node is drained, and no VM has failed over from it since it was cordoned."""
+    return node_state(state, node) is NodeState.DRAINED and not any(
+        has_failed_over(vm, node, since_ms=state.cordons[node].since_ms)
+        for vm in state.vms.values()
+    )
+
+
+def has_failed_over(vm: VmRecord, source: str, *, since_ms: int) -> bool:
+    """Return whether the VM's latest failover was from `source`, and later than `since_ms`."""
+    recovery = vm.recovery
+    return recovery is not UNSET and recovery.source == source and recovery.at_ms > since_ms
+
+
 def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> RuleResult:
     """Begin a batch operation, unless another is in progress."""
     new = body.operation

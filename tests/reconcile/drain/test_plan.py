@@ -21,6 +21,7 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmReport
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.drain.plan import (
     BLOCKED_TIMEOUT_SECONDS,
@@ -30,6 +31,7 @@ from blixard.reconcile.drain.plan import (
 )
 from blixard.reconcile.drain.steps import ATTEMPTS_MAX, ConcurrencyLimits, LeaderInputs
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 from tests.state.migration.test_drain import operation, step
 from tests.state.migration.test_operations import told
 from tests.state.placement.test_cordons import cluster, ordered, record
@@ -415,3 +417,13 @@ def test_drain_names_the_unreachable_target_of_its_migration() -> None:
     assert (
         f"migrating a to {target} (node {target} has been unreachable" in leader.advance().message
     )
+
+
+def test_drain_outlasts_the_verification_of_a_large_replica() -> None:
+    vm = replace(record("a"), disk_bytes=2**40)
+    leader = Leader(cluster(vm), operation(replace(step("a"), target="n2")))
+    leader.advance()
+    replicated = replace(leader.state.vms["a"], standbys=(StandbyRecord(node="n2"),))
+    leader.state = vm_table.put(leader.state, replicated)
+    assert not leader.advance(stalled_seconds=5 * 3600).ended
+    assert leader.advance(stalled_seconds=7 * 3600).state is _S.FAILED

@@ -246,3 +246,22 @@ def test_migration_to_an_unreachable_node_is_refused_even_with_force() -> None:
             mark_unreachable(cluster(record("a")), "n2"),
             MigrationRequest(vm="a", target="n2", force=True),
         )
+
+
+@pytest.mark.parametrize(
+    ("target", "cluster_limit", "waits"),
+    [("n2", False, True), ("n3", True, True), ("n3", False, False)],
+)
+def test_a_queued_migration_outlasts_the_verification_of_a_large_replica_ahead(
+    target: str, cluster_limit: bool, waits: bool
+) -> None:
+    state = migrating("preparing")
+    queued = migration(state)
+    large = replace(record("b"), disk_bytes=2**40, standbys=(StandbyRecord(node=target),))
+    ahead = replace(queued, id="o0", vm="b", target=target)
+    state = replace(
+        state, vms=state.vms.insert("b", large), operations=state.operations.insert("o0", ahead)
+    )
+    queue = deadlines.queue_of(queued, (ahead, queued), cluster_limit=cluster_limit)
+    assert (expiry_command(state, queued, Elapsed(5 * 3600, 0), 60, queue) is None) is waits
+    assert expiry_command(state, queued, Elapsed(7 * 3600, 0), 60, queue) is not None
