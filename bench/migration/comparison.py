@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
+from bench.migration.hosts import Hosts
 from bench.migration.migrators import (
     OURS,
     BlixardGuest,
@@ -16,34 +17,35 @@ from bench.migration.migrators import (
     ratio,
 )
 from bench.report import Target
-from blixard.reconcile.migration.source import DOWNTIME_MS
 
 Costs = Mapping[str, Sequence[MigrationCost]]
 
-PEERS: Mapping[str, VirshMethod] = {
-    "virsh_tls": VirshMethod(tls=True, downtime_ms=DOWNTIME_MS),
-    "virsh_tls_parallel": VirshMethod(tls=True, channels=4, downtime_ms=DOWNTIME_MS),
+UNCOMPRESSED_PEERS: Mapping[str, VirshMethod] = {
+    "virsh_tls": VirshMethod(tls=True),
+    "virsh_tls_parallel": VirshMethod(tls=True, channels=4),
 }
-"""The targets refer to the faster of these methods."""
-HAND_TUNED: Mapping[str, VirshMethod] = {
-    "virsh_tls_parallel_zstd": PEERS["virsh_tls_parallel"]._replace(compressed=True)
-}
-"""Only reported."""
+_COMPRESSED_PEERS = {"virsh_tls_parallel_zstd": VirshMethod(tls=True, channels=4, compressed=True)}
 _FIELDS = {"duration": "seconds", "downtime": "downtime_seconds"}
 
 
-def sides(vm: BlixardGuest, twin: VirshGuest) -> dict[str, Callable[[], MigrationCost]]:
+def all_peers(hosts: Hosts) -> dict[str, VirshMethod]:
+    """Return every method that the hosts' virsh supports."""
+    return {**UNCOMPRESSED_PEERS, **(_COMPRESSED_PEERS if hosts.can_compress else {})}
+
+
+def sides(
+    vm: BlixardGuest, twin: VirshGuest, peers: Mapping[str, VirshMethod]
+) -> dict[str, Callable[[], MigrationCost]]:
     """Return a function for each side that migrates the side's guest once."""
-    methods = {**PEERS, **(HAND_TUNED if twin.can_compress else {})}
-    return {OURS: vm.move} | {side: partial(twin.move, method) for side, method in methods.items()}
+    return {OURS: vm.move} | {side: partial(twin.move, method) for side, method in peers.items()}
 
 
-def faster_peer(costs: Costs) -> str:
+def faster_peer(costs: Costs, peers: Iterable[str]) -> str:
     """Return the peer with the lowest median duration."""
-    return min(PEERS, key=lambda side: median(costs[side], "seconds"))
+    return min(peers, key=lambda side: median(costs[side], "seconds"))
 
 
-def results(case: str, costs: Costs) -> dict[str, object]:
+def results(case: str, costs: Costs, peers: Iterable[str]) -> dict[str, object]:
     """Return the figures of all sides, and Blixard's figures relative to each other side."""
     ratios = {
         f"{case}_{name}_relative_to_{side}": ratio(costs, field, side)
@@ -55,15 +57,15 @@ def results(case: str, costs: Costs) -> dict[str, object]:
         f"{case}_{side}_preparation_seconds_median": median(rounds, "prepare_seconds")
         for side, rounds in costs.items()
     }
-    faster = {f"{case}_faster_peer": faster_peer(costs)}
+    faster = {f"{case}_faster_peer": faster_peer(costs, peers)}
     return figures(f"{case}_", costs) | preparations | ratios | faster
 
 
-def target(case: str, costs: Costs, name: str, ratio_max: float) -> Target:
-    """Return the target for the ``duration`` or the ``downtime``."""
+def target(case: str, costs: Costs, name: str, ratio_max: float, peers: Iterable[str]) -> Target:
+    """Return the target for the ``duration`` or the ``downtime``, against the fastest peer."""
     return Target(
-        what=f"{case}: {name} relative to the faster virsh with TLS",
-        value=ratio(costs, _FIELDS[name], faster_peer(costs)),
+        what=f"{case}: {name} relative to the fastest virsh with TLS",
+        value=ratio(costs, _FIELDS[name], faster_peer(costs, peers)),
         op="<=",
         target=ratio_max,
     )

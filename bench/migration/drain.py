@@ -119,8 +119,8 @@ def _drain_with_virsh(hosts: Hosts, twins: list[VirshGuest], method: VirshMethod
     for twin in twins:
         twin.prepare_target(target)
     install_certificates(source, target)
-    uri = f"qemu+tcp://{target.name}/system"
-    command = f"virsh migrate {' '.join(method.flags)} {INCREMENTAL} $name {uri}"
+    script = method.script("$name", INCREMENTAL, target)
+    command = f'virsh "{script}"'
     loop = f"for name in {' '.join(twin.name for twin in twins)}; do {command} || exit; done"
     before = sent_bytes(source)
     with measure_downtime(source, target, [twin.directory for twin in twins]) as downtimes:

@@ -36,6 +36,7 @@ def measure(
         image = Path(directory) / "image.raw"
         files_guest.write_image(image, FILES_MIB)
         hosts.client.upload_image(image, *IMAGE.split(":"))
+    peers = comparison.all_peers(hosts)
     with ExitStack() as made:
         vm = BlixardGuest(hosts, "bench-files", memory_mib, image=IMAGE, user_data=_USER_DATA)
         made.callback(vm.close)
@@ -43,6 +44,6 @@ def measure(
         made.callback(twin.close)
         vm.move()  # transfers the image while the link is still fast
         with hosts.limited_link():
-            costs = run_rounds("files", comparison.sides(vm, twin), rounds, progress)
-    target = comparison.target("files", costs, "duration", RATIO_MAX)
-    return comparison.results("files", costs), [target]
+            costs = run_rounds("files", comparison.sides(vm, twin, peers), rounds, progress)
+    target = comparison.target("files", costs, "duration", RATIO_MAX, peers)
+    return comparison.results("files", costs, peers), [target]

@@ -104,6 +104,11 @@ class Hosts:
         return next(candidate for candidate in self.hosts.values() if candidate is not host)
 
     @property
+    def can_compress(self) -> bool:
+        """Whether libvirt supports zstd, which the version in Debian 12 does not."""
+        return "--comp-zstd-level" in self.hosts[NAMES[0]].run("virsh", "help", "migrate")
+
+    @property
     def versions(self) -> dict[str, str]:
         """The versions of libvirt and QEMU."""
         output = self.hosts[NAMES[0]].run("virsh", "version")
@@ -134,32 +139,40 @@ def install_certificates(source: Host, target: Host) -> None:
 
 
 @contextmanager
-def two_hosts(progress: Progress, image_mb: int, *, dirtying: bool = True) -> Iterator[Hosts]:
-    """Create a temporary lab and upload the guests' image to one of its hosts.
+def lab_hosts(name: str, *options: str) -> Iterator[Hosts]:
+    """Create a temporary lab, with further options for ``scripts/lab up``.
 
     Two environment variables change the defaults: BENCH_RELEASE is passed to
     ``scripts/lab up --release``, and BENCH_DATA_PATH becomes the setting ``migration.data_path``.
+    """
+    if release := os.environ.get("BENCH_RELEASE"):
+        options += ("--release", release)
+    lab = Lab(name)
+    try:
+        lab("up", "--hosts", str(len(NAMES)), *options)
+        with TemporaryDirectory() as directory, Hosts(lab, Path(directory)) as hosts:
+            yield hosts
+    finally:
+        lab("down")
+
+
+@contextmanager
+def two_hosts(progress: Progress, image_mb: int, *, dirtying: bool = True) -> Iterator[Hosts]:
+    """Create a temporary lab and upload the guests' image to one of its hosts.
 
     :param dirtying: see `boot_sector`.
     """
-    release = ("--release", name) if (name := os.environ.get("BENCH_RELEASE")) else ()
-    lab = Lab(f"bench-{os.getpid()}")
-    with TemporaryDirectory() as directory:
-        try:
-            progress("creating two hosts")
-            lab("up", "--hosts", str(len(NAMES)), *release)
-            with Hosts(lab, Path(directory)) as hosts:
-                progress(f"uploading an image of {image_mb} MB")
-                image = Path(directory) / "image.raw"
-                with image.open("wb") as file:
-                    file.write(boot_sector(dirtying=dirtying))
-                    file.writelines(os.urandom(MB) for _ in range(image_mb - 1))
-                    file.truncate(image_mb * MB)
-                hosts.client.upload_image(image, *IMAGE.split(":"))
-                image.unlink()
-                yield hosts
-        finally:
-            lab("down")
+    progress("creating two hosts")
+    with lab_hosts(f"bench-{os.getpid()}") as hosts:
+        progress(f"uploading an image of {image_mb} MB")
+        with TemporaryDirectory() as directory:
+            image = Path(directory) / "image.raw"
+            with image.open("wb") as file:
+                file.write(boot_sector(dirtying=dirtying))
+                file.writelines(os.urandom(MB) for _ in range(image_mb - 1))
+                file.truncate(image_mb * MB)
+            hosts.client.upload_image(image, *IMAGE.split(":"))
+        yield hosts
 
 
 def sent_bytes(host: Host) -> int:

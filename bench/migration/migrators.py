@@ -21,8 +21,10 @@ from bench.report import Progress
 from blixard.model.operation import OperationState
 from blixard.model.pool import PoolSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
+from blixard.reconcile.migration.source import DOWNTIME_MS
 from blixard.security.migration_certificates import SERVER_NAME
 from tests.system.lab.moves.host import Host
+from tests.system.lab.moves.slow_link import MIGRATION_SECONDS_MAX
 
 WAIT_SECONDS = 300.0
 POLL_SECONDS = 0.002
@@ -39,13 +41,11 @@ class VirshMethod(NamedTuple):
     :param tls: whether the disks and the memory are encrypted.
     :param channels: the number of parallel connections for the memory.
     :param compressed: whether the parallel connections compress the memory with zstd.
-    :param downtime_ms: the downtime limit; 0 for QEMU's default of 300 ms.
     """
 
     tls: bool
     channels: int = 1
     compressed: bool = False
-    downtime_ms: int = 0
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -58,6 +58,13 @@ class VirshMethod(NamedTuple):
             *(("--compressed", "--comp-methods=zstd") if self.compressed else ()),
             *(("--tls", f"--tls-destination={SERVER_NAME}") if self.tls else ()),
         )  # fmt: skip
+
+    def script(self, domain: str, disks_flag: str, target: Host) -> str:
+        """Return the virsh commands that migrate a domain with Blixard's initial downtime limit."""
+        return (
+            f"migrate-setmaxdowntime {domain} {DOWNTIME_MS}; "
+            f"migrate {' '.join(self.flags)} {disks_flag} {domain} qemu+tcp://{target.name}/system"
+        )
 
 
 BASELINE = "virsh_tls"
@@ -81,6 +88,12 @@ class MigrationCost:
     downtime_seconds: float
     sent_bytes: int
     prepare_seconds: float = 0.0
+
+    def __str__(self) -> str:
+        return (
+            f"{self.seconds:.2f} s, downtime {self.downtime_seconds * 1000:.0f} ms, "
+            f"{self.sent_bytes / MB:.1f} MB"
+        )
 
 
 def create_shared_pool(hosts: Hosts) -> str:
@@ -194,11 +207,6 @@ class VirshGuest:
         self.host.run("virsh", "start", self.name)
         _wait_for_initial_writes(self.host.path(self.directory))
 
-    @property
-    def can_compress(self) -> bool:
-        """Whether libvirt supports zstd, which the version in Debian 12 does not."""
-        return "--comp-zstd-level" in self.host.run("virsh", "help", "migrate")
-
     def move(self, method: VirshMethod, storage: str = INCREMENTAL) -> MigrationCost:
         """Migrate the guest to the other host."""
         source, target = self.host, self._hosts.other(self.host)
@@ -211,13 +219,10 @@ class VirshGuest:
             begun = time.perf_counter()
             self.prepare_target(target)
             ready = time.perf_counter()
-            uri = f"qemu+tcp://{target.name}/system"
             # libvirt does not know that the lab's directory is shared.
             disks = "--unsafe" if self._shared_disk else storage
-            script = " ".join(("migrate", *method.flags, disks, self.name, uri))
-            if method.downtime_ms:
-                script = f"migrate-setmaxdowntime {self.name} {method.downtime_ms}; {script}"
-            source.run("virsh", script, seconds=WAIT_SECONDS)
+            script = method.script(self.name, disks, target)
+            source.run("virsh", script, seconds=MIGRATION_SECONDS_MAX)
             ended = time.perf_counter()
         self.host = target
         return MigrationCost(
@@ -261,10 +266,7 @@ def run_rounds(
         for side, migrate in sides.items():
             cost = migrate()
             costs[side].append(cost)
-            progress(
-                f"{title}, round {number}, {side}: {cost.seconds:.2f} s, "
-                f"downtime {cost.downtime_seconds * 1000:.0f} ms, {cost.sent_bytes / MB:.1f} MB"
-            )
+            progress(f"{title}, round {number}, {side}: {cost}")
     return costs
 
 

@@ -64,11 +64,13 @@ def measure(
             disk_writes.write(twin.host, twin.name, CHANGED_MIB, next(values))
             return twin.move(method)
 
-        peers = {side: partial(move_twin, method) for side, method in comparison.PEERS.items()}
+        peers = {
+            side: partial(move_twin, method) for side, method in comparison.all_peers(hosts).items()
+        }
         with hosts.limited_link():
             costs = run_rounds("replica", {OURS: move_vm, **peers}, rounds, progress)
-    target = comparison.target("replica", costs, "duration", RATIO_MAX)
-    return comparison.results("replica", costs), [target]
+    target = comparison.target("replica", costs, "duration", RATIO_MAX, peers)
+    return comparison.results("replica", costs, peers), [target]
 
 
 def _fill_and_replicate(hosts: Hosts, vm: BlixardGuest, twin: VirshGuest) -> None:
