@@ -72,7 +72,7 @@ class OperationCalls(Calls):
         return _operation_of(await self._unary(r.GetOperationRequest(id=operation_id), _REPLY))
 
     async def wait_operation(
-        self, operation_id: str, *, timeout_seconds: float = 3600.0
+        self, operation_id: str, *, timeout_seconds: float = 86400.0
     ) -> Operation:
         """Wait until an operation has completed, failed or been cancelled, and return it.
 

@@ -12,6 +12,7 @@ from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
 from blixard.services.migration import balancing, drain, estimate, operations
 from blixard.services.validation.fields import (
+    DAY_SECONDS,
     NAME,
     NODE,
     OPERATION_ID_MAX,
@@ -24,6 +25,7 @@ from blixard.services.validation.fields import (
 from blixard.services.validation.images import count_rule
 
 REASON_MAX = 256
+DEADLINE_SECONDS_MAX = 30 * DAY_SECONDS
 
 
 _OPERATION = {
@@ -31,7 +33,7 @@ _OPERATION = {
 }
 _BATCH_OPTIONS = {
     "at_once": count_rule(CONCURRENCY_MAX),
-    "deadline_seconds": seconds(WAIT_SECONDS_MAX),
+    "deadline_seconds": seconds(DEADLINE_SECONDS_MAX),
 }
 
 

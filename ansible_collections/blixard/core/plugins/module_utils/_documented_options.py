@@ -172,7 +172,7 @@ MODULES = {
         'by_load': {'type': 'bool', 'default': False},
         'moves': {'type': 'int', 'default': 0},
         'wait': {'type': 'bool', 'default': True},
-        'wait_timeout': {'type': 'float', 'default': 3600.0},
+        'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
     'blixard_cluster_backup': {'dest': {'type': 'path', 'required': True}, 'force': {'type': 'bool', 'default': True}},
     'blixard_cluster_info': {},
@@ -265,7 +265,7 @@ MODULES = {
         'force': {'type': 'bool', 'default': False},
         'deadline': {'type': 'float', 'default': 0.0},
         'wait': {'type': 'bool', 'default': True},
-        'wait_timeout': {'type': 'float', 'default': 3600.0},
+        'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
     'blixard_node_info': {
         'name': {'type': 'str'},
@@ -329,11 +329,11 @@ MODULES = {
         'running': {'type': 'bool', 'default': False},
         'with_backups': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': False},
-        'wait_timeout': {'type': 'float', 'default': 3600.0},
+        'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
     'blixard_operation_wait': {
         'id': {'type': 'str', 'required': True},
-        'wait_timeout': {'type': 'float', 'default': 3600.0},
+        'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
     'blixard_policy': {
         'name': {'type': 'str', 'required': True},
@@ -611,7 +611,7 @@ MODULES = {
         'force': {'type': 'bool', 'default': False},
         'limit': {'type': 'str'},
         'wait': {'type': 'bool', 'default': True},
-        'wait_timeout': {'type': 'float', 'default': 3600.0},
+        'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
     'blixard_vm_recover': {
         'name': {'type': 'str'},

@@ -7,13 +7,10 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._operation import LIST, wait_for_id
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, mib_per_second
 
-WAIT_MARGIN_SECONDS = 10.0
-"""Added to the client's timeout, so that the daemon's own wait timeout expires first."""
-
 VM, MIGRATE = "VmService/GetVmStatus", "VmService/MigrateVm"
-LIST, GET = "OperationService/ListOperations", "OperationService/GetOperation"
 
 
 def ensure(client, params, check_mode):
@@ -71,10 +68,8 @@ def _wait_for_migration(client, params, result):
     """Wait for the migration to end if `wait` is set, and return the result."""
     if not params["wait"]:
         return result
-    request = {"id": result["operation"]["id"], "wait_seconds": params["wait_timeout"]}
     try:
-        timeout = params["wait_timeout"] + WAIT_MARGIN_SECONDS
-        operation = client.call(GET, request, timeout=timeout)["operation"]
+        operation = wait_for_id(client, result["operation"]["id"], params["wait_timeout"])
         result["operation"] = operation
         if operation["state"] != "completed":
             result.update(changed=False, node=operation["source"])

@@ -13,6 +13,8 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
+CALL_SECONDS_MAX = 86400.0
+"""The longest wait that the API accepts in one call."""
 
 LIST, GET = "OperationService/ListOperations", "OperationService/GetOperation"
 FINAL_STATES = ("completed", "failed", "cancelled")
@@ -117,9 +119,23 @@ def wait_for(client, operation, end):
     """
     if operation["state"] in FINAL_STATES:
         return operation
-    seconds = max(0.1, end - time.monotonic())
-    request = {"id": operation["id"], "wait_seconds": seconds}
-    return client.call(GET, request, timeout=seconds + WAIT_MARGIN_SECONDS)["operation"]
+    return wait_for_id(client, operation["id"], max(0.1, end - time.monotonic()))
+
+
+def wait_for_id(client, operation_id, seconds):
+    """Wait up to `seconds` for an operation to end, and return it.
+
+    :raises ApiError: deadline_exceeded if the operation is still running by then.
+    """
+    while True:
+        call_seconds = min(seconds, CALL_SECONDS_MAX)
+        seconds -= call_seconds
+        request = {"id": operation_id, "wait_seconds": call_seconds}
+        try:
+            return client.call(GET, request, timeout=call_seconds + WAIT_MARGIN_SECONDS)["operation"]
+        except ApiError as error:
+            if error.code != "deadline_exceeded" or not seconds:
+                raise
 
 
 def duration_seconds(operation):

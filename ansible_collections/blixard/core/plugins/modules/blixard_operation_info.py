@@ -39,7 +39,7 @@ options:
   wait_timeout:
     description: Seconds to wait before the task fails. The operations continue after a timeout.
     type: float
-    default: 3600.0
+    default: 604800.0
 attributes:
   check_mode:
     support: full

@@ -265,6 +265,8 @@ options:
       - The VM stays on its current node while the home node is cordoned or unreachable, or while
         another operation is migrating the VM. The task then reports C(ok), and RV(away) gives the
         reason.
+      - The task waits up to O(wait_timeout) for the migration, which continues after a timeout. Raise
+        that option for a large VM, or use M(blixard.core.blixard_vm_migrate).
       - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
         VM is placed automatically.
       - Clusters older than 0.8.0 reject the task if the VM exists on another node.

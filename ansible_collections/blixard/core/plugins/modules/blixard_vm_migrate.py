@@ -55,7 +55,7 @@ options:
   wait_timeout:
     description: Seconds to wait before the task fails. The migration continues after a timeout.
     type: float
-    default: 3600.0
+    default: 604800.0
 attributes:
   check_mode:
     support: full

@@ -12,7 +12,7 @@ blixard_after_tasks: ""
 blixard_task_timeout: 3600
 blixard_unmovable: refuse
 blixard_moves_at_once: 0
-blixard_drain_timeout: 3600
+blixard_drain_timeout: 0
 blixard_expendable_guests: []
 blixard_reboot_command: ""
 blixard_boot_time_command: cat /proc/sys/kernel/random/boot_id
@@ -22,5 +22,5 @@ blixard_steering_host: ""
 blixard_health_timeout: 600
 blixard_guests_command: [virsh, --connect, qemu:///system, list, --uuid, --name]
 blixard_return: pinned
-blixard_return_timeout: 3600
+blixard_return_timeout: 0
 blixard_report: ""

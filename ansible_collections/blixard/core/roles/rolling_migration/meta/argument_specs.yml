@@ -99,9 +99,9 @@ argument_specs:
       blixard_drain_timeout:
         description: >-
           Timeout in seconds for draining a host. After a timeout, the host accepts VMs again and
-          the run stops.
+          the run stops. With V(0), the run waits for up to a week while the drain makes progress.
         type: int
-        default: 3600
+        default: 0
       blixard_expendable_guests:
         description:
           - Names of guests that Blixard does not manage and that may go down with their host. Any
@@ -158,9 +158,10 @@ argument_specs:
       blixard_return_timeout:
         description: >-
           Timeout in seconds for migrating VMs back. VMs that have not migrated by then stay on
-          their current nodes.
+          their current nodes. With V(0), the run waits for up to a week while the migrations make
+          progress.
         type: int
-        default: 3600
+        default: 0
       blixard_report:
         description:
           - Path of a file on the controller to write the JSON report to. AWX jobs provide the

@@ -14,7 +14,7 @@
     return_vms: "{{ blixard_return }}"
     at_once: "{{ blixard_moves_at_once }}"
     deadline: "{{ blixard_return_timeout }}"
-    wait_timeout: "{{ blixard_return_timeout + 60 }}"
+    wait_timeout: "{{ blixard_return_timeout | int + 60 if blixard_return_timeout | int else omit }}"
   register: blixard_returned
   failed_when: blixard_returned.error is defined and blixard_returned.node.state | default('') != 'active'
   when: blixard_has_guests

@@ -11,7 +11,7 @@
     name: "{{ blixard_member }}"
     state: active
     return_vms: "{{ blixard_return }}"
-    wait_timeout: "{{ blixard_return_timeout }}"
+    wait_timeout: "{{ blixard_return_timeout | int or omit }}"
   register: blixard_reverted
   failed_when: false
   when: blixard_has_guests and not (blixard_taken_out or blixard_left or blixard_serviced)

@@ -14,7 +14,7 @@
     unmovable: "{{ blixard_unmovable }}"
     at_once: "{{ blixard_moves_at_once }}"
     deadline: "{{ blixard_drain_timeout }}"
-    wait_timeout: "{{ blixard_drain_timeout + 60 }}"
+    wait_timeout: "{{ blixard_drain_timeout | int + 60 if blixard_drain_timeout | int else omit }}"
   register: blixard_drained
   when: blixard_has_guests
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 import pytest
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._migrate import GET, LIST, MIGRATE
+from ansible_collections.blixard.core.plugins.module_utils._migrate import LIST, MIGRATE
 from ansible_collections.blixard.core.plugins.module_utils._migrate import VM as STATUS
+from ansible_collections.blixard.core.plugins.module_utils._operation import GET
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST as NODES
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
 from ansible_collections.blixard.core.tests.unit.api_server import error, reply

@@ -8,12 +8,12 @@ import pytest
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_MIGRATE
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._migrate import (
-    GET,
     LIST,
     MIGRATE,
     VM,
     ensure,
 )
+from ansible_collections.blixard.core.plugins.module_utils._operation import GET
 from ansible_collections.blixard.core.tests.unit.api_server import error, reply
 from ansible_collections.blixard.core.tests.unit.values import operation, options, vm
 
@@ -123,3 +123,10 @@ def test_patience_that_ends_says_that_a_move_was_begun(api, client):
         run(client, wait_timeout=1)
     result = caught.value.result()
     assert (result["changed"], result["operation"]["id"]) == (True, "0000000a")
+
+
+def test_default_wait_outlasts_the_longest_call_that_the_api_accepts(api, client):
+    late = error("deadline_exceeded", "operation 0000000a was still transferring", status=504)
+    api.script(GET, late, reply({"operation": operation()}))
+    assert run(client)["msg"] == MOVED
+    assert [request["wait_seconds"] for request in api.of(GET)] == [86400, 86400]
