@@ -11,6 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from itertools import count
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -34,8 +35,8 @@ def measure(
     moves: dict[str, Callable[[], MigrationCost]] = {}
     # The labs are removed first, which ends the threads after an interruption.
     with ThreadPoolExecutor(2 * (len(peers) + 1)) as threads, ExitStack() as made:
-        for number, side in enumerate((OURS, *peers)):
-            progress(f"{CASE}, {side}: creating two hosts and a guest")
+
+        def prepare(number: int, side: str) -> None:
             name = f"bench-{os.getpid()}-{number}"
             pair = made.enter_context(lab_hosts(name, "--rate", slow_link.LINK_RATE))
             pair.data_paths = hosts.data_paths
@@ -46,6 +47,10 @@ def measure(
                 vm.power_off()
                 twin = VirshGuest(pair, vm)
                 guests[side], moves[side] = twin, partial(twin.move, peers[side])
+
+        progress(f"{CASE}: creating two hosts and a guest for each side")
+        with ThreadPoolExecutor() as preparations:
+            list(preparations.map(prepare, count(), (OURS, *peers)))
         progress(f"{CASE}: migrating")
         running = {side: threads.submit(move) for side, move in moves.items()}
         timers = {
@@ -75,7 +80,8 @@ def measure(
 def _start_guest(pair: Hosts, memory_mib: int) -> BlixardGuest:
     with TemporaryDirectory() as directory:
         image = Path(directory) / "image.raw"
-        image.write_bytes(slow_link.boot_sector(memory_mib))
+        # The twin's disk has the image's size, and the BIOS does not boot from a single sector.
+        image.write_bytes(slow_link.boot_sector(memory_mib).ljust(8 * slow_link.MIB, b"\0"))
         pair.client.upload_image(image, *IMAGE.split(":"))
     # A stopped VM brings the image to the target, where virsh expects it.
     holder = VmSpec(name="image-holder", image=IMAGE, memory_mib=memory_mib)
