@@ -7,7 +7,7 @@ The manifest lists the backup's chunks of data, and several backups can share a 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -15,12 +15,17 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups import marks
+from blixard.backups.findings import add_finding, read_findings, remove_orphaned_findings
 from blixard.backups.manifest import BackupLabel, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.pruning import PruneResult
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.stores import BackupStores
+from blixard.model.backup_findings import Finding, FindingKind, verdict_of
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.vm_backup import VmBackup
+from blixard.state.backup.findings import recorded_findings
+from blixard.state.cluster import ClusterState
 
 
 class BackupListing(NamedTuple):
@@ -50,15 +55,67 @@ async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> t
     return (await find_backups(stores, store, lambda label: uuid in {"", label.uuid})).backups
 
 
-async def with_damage(
-    stores: BackupStores, backups: Sequence[VmBackup], *, store: str
+class VerdictReader:
+    """Reads the verdicts of a store's backups. Blocking.
+
+    Create the reader after listing the backups, so that no new backup lacks its findings.
+
+    :param state: adds the findings that the store may not have yet.
+    """
+
+    def __init__(self, store: OpenStore, state: ClusterState | None) -> None:
+        self._directory, self._state = store.directory, state
+        self._damaged = marks.damaged_backups(store.directory)
+        self._findings = read_findings(store.directory)
+
+    def with_verdict(self, backup: VmBackup) -> VmBackup:
+        """Return the backup with its `damage` and `verdict`."""
+        label = label_of(backup)
+        damage = marks.backup_damage(self._directory, label) if label in self._damaged else ""
+        recorded = () if self._state is None else recorded_findings(self._state, backup)
+        verdict = verdict_of(self._findings[label].union(recorded), is_damaged=bool(damage))
+        is_unchecked = verdict is PointVerdict.UNCHECKED
+        return replace(backup, damage=damage or UNSET, verdict=UNSET if is_unchecked else verdict)
+
+
+async def with_verdicts(
+    stores: BackupStores,
+    backups: Sequence[VmBackup],
+    *,
+    store: str,
+    state: ClusterState | None = None,
 ) -> tuple[VmBackup, ...]:
-    """Return the backups with their `damage` field filled in from the store's records.
+    """Return the backups with their `damage` and `verdict`. For `state`, see `VerdictReader`.
 
     :raises BlixardError: if the store cannot be read.
     """
     async with stores.open_store(store) as handle:
-        return await handle.run(partial(_with_damage, backups=backups))
+        return await handle.run(
+            lambda opened: tuple(map(VerdictReader(opened, state).with_verdict, backups))
+        )
+
+
+async def save_finding(stores: BackupStores, backup: VmBackup, finding: Finding) -> None:
+    """Write a finding to the backup's store.
+
+    :raises BlixardError: if the store cannot be written.
+    """
+    async with stores.open_store(backup.store) as handle:
+        await handle.run(lambda store: add_finding(store.directory, label_of(backup), finding))
+
+
+async def save_recorded_findings(
+    stores: BackupStores, state: Callable[[], ClusterState], uuids: Collection[str], *, store: str
+) -> None:
+    """Write the findings that only the state has about the backups of these VMs.
+
+    :raises BlixardError: if the store fails.
+    """
+    listing = await find_backups(stores, store, lambda label: label.uuid in uuids)
+    # A state from before the listing could attribute the damage of replaced disks to a new backup.
+    save = partial(_save_recorded_findings, backups=listing.backups, state=state())
+    async with stores.open_store(store) as handle:
+        await handle.run(save)
 
 
 def damage_warnings(backups: Sequence[VmBackup]) -> tuple[str, ...]:
@@ -89,8 +146,13 @@ async def delete_backups(
 
 
 def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
+    return read_backups(store, filter(predicate, store.directory.labels()))
+
+
+def read_backups(store: OpenStore, labels: Iterable[BackupLabel]) -> BackupListing:
+    """Read the summaries of these backups. Blocking."""
     backups, unreadable = [], {}
-    for label in filter(predicate, store.directory.labels()):
+    for label in labels:
         try:
             backups.append(replace(store.directory.read_head(label).backup, store=store.name))
         except FileNotFoundError:
@@ -101,13 +163,17 @@ def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) ->
     return BackupListing(tuple(backups), unreadable)
 
 
-def _with_damage(store: OpenStore, backups: Sequence[VmBackup]) -> tuple[VmBackup, ...]:
-    directory = store.directory
-    marked = marks.damaged_backups(directory) & set(map(label_of, backups))
-    reasons = {label: marks.backup_damage(directory, label) for label in marked}
-    return tuple(
-        replace(backup, damage=reasons.get(label_of(backup)) or UNSET) for backup in backups
-    )
+def _save_recorded_findings(
+    store: OpenStore, backups: Sequence[VmBackup], state: ClusterState
+) -> None:
+    saved = read_findings(store.directory)
+    for backup in backups:
+        label = label_of(backup)
+        was_unverified = any(old.kind is FindingKind.SOURCE_UNVERIFIED for old in saved[label])
+        for finding in recorded_findings(state, backup) - saved[label]:
+            if was_unverified or finding.kind is not FindingKind.SOURCE_VERIFIED:
+                store.heartbeat_or_abort()
+                add_finding(store.directory, label, finding)
 
 
 def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
@@ -129,4 +195,5 @@ def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
         paths[0].parent.sync()
     for label in marks.damaged_backups(store.directory).intersection(labels):
         marks.set_backup_damage(store.directory, label, "")
+    remove_orphaned_findings(store.directory, set(labels))
     return size

@@ -10,8 +10,8 @@ A mark is a file in the store's `work` directory. A new backup must not reuse a 
   Each running backup holds a lease on the store. The listed backups may have reused the packs, so
   the removal waits until the leases end.
 
-- ``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. This mark is only
-  shown to users. A restore ignores the mark and checks the chunks itself.
+- ``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. The mark lowers the
+  backup's rank, but does not prevent a restore, which checks the chunks itself.
 """
 
 from __future__ import annotations

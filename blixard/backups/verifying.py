@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from blixard.backups import manifest, marks
 from blixard.backups.chunks import ChunkStore
+from blixard.backups.findings import Findings, add_finding, read_findings
 from blixard.backups.manifest import BackupLabel, ManifestBody
 from blixard.backups.packs import CorruptDataError
+from blixard.model.backup_findings import Finding, FindingKind
 
 
 class Verifier:
@@ -19,6 +22,16 @@ class Verifier:
     def __init__(self, chunks: ChunkStore, on_read: Callable[[int], None]) -> None:
         self._chunks, self._on_read = chunks, on_read
         self._intact_lists: dict[str, bool] = {}
+        self._findings: Findings | None = None
+
+    def record_verified(self, label: BackupLabel, now_ms: int) -> None:
+        """Record the first complete check of a backup. A read-only store gets no record."""
+        directory = self._chunks.directory
+        with suppress(OSError):
+            if self._findings is None:
+                self._findings = read_findings(directory)
+            if all(old.kind is not FindingKind.VERIFIED for old in self._findings[label]):
+                add_finding(directory, label, Finding(now_ms, FindingKind.VERIFIED))
 
     def check(self, label: BackupLabel) -> str | None:
         """Check a backup, and record the result in the store.

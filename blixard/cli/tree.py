@@ -143,7 +143,11 @@ _VM = Group(
             *_commands("replication.failover", "recover"),
             _OLD_DISK,
         ),
-        "Snapshots and backups": (_SNAPSHOT, _BACKUP),
+        "Snapshots and backups": (
+            _SNAPSHOT,
+            _BACKUP,
+            *_commands("backup.recovery_points", "recovery-points"),
+        ),
         "Import and export": (
             *_commands("vm.import_export", "import export"),
             *_commands("vm.adopt", "adopt discard"),

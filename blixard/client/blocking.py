@@ -124,6 +124,7 @@ class Client:
     start_backup_operation = _blocking(AsyncClient.start_backup_operation)
     drill_vm_backup = _blocking(AsyncClient.drill_vm_backup)
     vm_backups = _blocking(AsyncClient.vm_backups)
+    list_recovery_points = _blocking(AsyncClient.list_recovery_points)
     verify_vm_backups = _blocking_stream(AsyncClient.verify_vm_backups)
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)

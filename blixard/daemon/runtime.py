@@ -44,6 +44,7 @@ from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.reconcile.backup.findings_loop import FindingsLoop
 from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.operation_loop import OperationLoop
 from blixard.reconcile.backup.operations import BackupOperations, OperationPorts
@@ -229,6 +230,7 @@ class NodeRuntime:
             sweep=self.pipeline.import_tracker.sweep,
             on_failure=on_failure,
         )
+        self._findings_loop = FindingsLoop(self.node_ctx.backup_ports, on_failure)
         self._offsite_loop = OffsiteLoop(self.node_ctx.backup_ports, on_failure)
         self._schedule_loop = ScheduleLoop(
             self.node_ctx.backup_ports,
@@ -338,6 +340,7 @@ class NodeRuntime:
         scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
         self._image_loop.start()
         self._offsite_loop.start()
+        self._findings_loop.start()
         self._schedule_loop.start()
         self._operation_loop.start()
         self._drill_loop.start()
@@ -354,6 +357,7 @@ class NodeRuntime:
                 self._image_loop,
                 self.cluster_loops,
                 self._offsite_loop,
+                self._findings_loop,
                 self._operation_loop,
                 self._schedule_loop,
                 self._drill_loop,

@@ -47,6 +47,7 @@ class Reason(StrEnum):
     OLD_DISK_NOT_FOUND = "old_disk_not_found"
     DELETED_VM_NOT_FOUND = "deleted_vm_not_found"
     DELETION_PROTECTED = "deletion_protected"  # a VM or volume has deletion protection
+    BEST_RECOVERY_POINT = "best_recovery_point"  # deleting a VM's best copy needs `data_lost`
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first
     VM_MIGRATING = "vm_migrating"  # the VM's migration must end first
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest

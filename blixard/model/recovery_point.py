@@ -12,6 +12,12 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+RECOVERY_POINTS_LEVEL = 21
+"""Feature level from which every node can list recovery points."""
+SEARCH_SECONDS = 5
+"""How long a list of recovery points waits for the backup stores by default."""
+SEARCH_SECONDS_MAX = 3600
+
 
 class PointKind(StrEnum):
     """The kind of a recovery point. A VM recovers faster from an earlier kind."""

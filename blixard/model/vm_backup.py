@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
 
@@ -16,6 +16,7 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.drill import DrillResult
 from blixard.model.errors import invalid
+from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
 from blixard.model.syntax.rule import Rule
 from blixard.model.syntax.validate import SPEC, absolute, shown, text
 
@@ -41,7 +42,8 @@ class VmBackup(Value, frozen=True):
     `damage` explains why the backup cannot be restored. The field is set only when backups are
     listed, and only if damage is known. It must stay UNSET in the manifest that the backup store
     keeps, because version 0.10.0 rejects a manifest with unknown fields. The same holds for
-    `drill`, the result of the backup's latest restore drill in this cluster.
+    `drill`, the result of the backup's latest restore drill in this cluster, and for `verdict`,
+    which ListVmBackups sets only for a bad backup.
     """
 
     id: str = ""
@@ -63,6 +65,7 @@ class VmBackup(Value, frozen=True):
     cluster_id: str = ""
     damage: str | UnsetType = UNSET
     drill: DrillResult | UnsetType = UNSET
+    verdict: PointVerdict | UnsetType = UNSET
 
 
 class VmBackupStore(Value, frozen=True):
@@ -131,6 +134,26 @@ def backup_id(at_ms: int, unique: str) -> str:
     """Return the ID of a backup requested at `at_ms`. Equal arguments give the same ID."""
     when = datetime.fromtimestamp(at_ms // 1000, UTC)
     return f"{when:%Y%m%d-%H%M%S}-{hashlib.sha256(unique.encode()).hexdigest()[:8]}"
+
+
+def backup_point(backup: VmBackup, *, node: str = "", is_offsite: bool = False) -> RecoveryPoint:
+    """Return the recovery point of a backup that `node` has listed."""
+    return RecoveryPoint(
+        kind=PointKind.OFFSITE_BACKUP if is_offsite else PointKind.BACKUP,
+        id=backup.id,
+        node=node,
+        store=backup.store,
+        at_ms=backup.created_at_ms,
+        reachable=True,
+        verdict=backup.verdict or PointVerdict.UNCHECKED,
+        message=backup.damage or "",
+    )
+
+
+def rank_backups(backups: Iterable[VmBackup]) -> list[VmBackup]:
+    """Return the listed backups of one VM, best first."""
+    by_point = {backup_point(backup): backup for backup in backups}
+    return [by_point[point] for point in rank_points(by_point)]
 
 
 def relabelled(

@@ -264,6 +264,8 @@ METHODS: tuple[Method, ...] = (
          waits=True, where=Routing.VM_NODE),
     _row(_VM, r.ListVmBackupsRequest, r.ListVmBackupsReply,
          where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.ListRecoveryPointsRequest, r.ListRecoveryPointsReply,
+         waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
     _row(_VM, r.VerifyVmBackupsRequest, r.VerifyVmBackupsProgress, "vm.write", _LOCAL, _STREAM,
          waits=True, where=Routing.STORE_NODE, resource=ResourceKind.BACKUPS),
     _row(_VM, r.DeleteVmBackupsRequest, r.DeleteVmBackupsReply, "vm.write", _REPLICATED,

@@ -166,3 +166,14 @@ def test_a_killed_io_process_fails_only_its_work_and_is_replaced(
     backup_id = back_up(node, HUNG, "nas")
     with connect(node) as client:
         assert [backup.id for backup in client.vm_backups(store="nas")] == [backup_id]
+
+
+@pytest.mark.long
+def test_hung_store_does_not_block_the_list_of_recovery_points(
+    node: DaemonProcess, mount: FuseMount
+) -> None:
+    backup_id = back_up(node, HUNG, "local")
+    mount.hang()
+    with connect(node) as client:
+        reply = client.list_recovery_points(HUNG)
+    assert ([point.id for point in reply.points], reply.slow_stores) == (["", backup_id], ("nas",))

@@ -195,6 +195,12 @@ async def delete(
     ],
     store: Store = "",
     node: Node = "",
+    data_lost: Annotated[
+        bool,
+        typer.Option(
+            "--data-lost", help="Delete a backup even if it is the best reachable copy of its VM."
+        ),
+    ] = False,
 ) -> None:
     """Delete backups and free their space.
 
@@ -210,7 +216,9 @@ async def delete(
 
     _reject_missing(name, await missing_names(backups, known_ids))
     with spinner("freeing space", quiet=session.settings.quiet):
-        reply = await session.client.delete_vm_backups(backups, name=name, store=store, node=node)
+        reply = await session.client.delete_vm_backups(
+            backups, name=name, store=store, node=node, data_lost=data_lost
+        )
     session.show_result(
         reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), freed_line(reply)
     )
@@ -411,14 +419,20 @@ def _label_options(
 
 async def _restore_vm(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
     """Call RestoreVm, and return the VM and the ID of the backup that was used."""
-    backup_ids: list[str] = []
+    backup_ids, reasons = list[str](), list[str]()
     with (
         _restore_hints(options["new_name"] or name),
         transfer_bar(name, quiet=session.settings.quiet) as report,
     ):
         vm = await session.client.restore_vm(
-            name, progress=report, on_backup=backup_ids.append, **options
+            name,
+            progress=report,
+            on_backup=backup_ids.append,
+            on_selection=reasons.append,
+            **options,
         )
+    for reason in reasons:
+        session.print_status(reason)
     return vm, backup_ids[-1]
 
 
@@ -542,6 +556,7 @@ def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id
     reused = len(identities) > len({name for name, _ in identities})
     shared = len({cluster_id, *(backup.cluster_id for backup in backups)} - {""}) > 1
     drilled = any(backup.drill for backup in backups)
+    judged = any(backup.verdict for backup in backups)
     rows = [
         (
             backup.id,
@@ -555,9 +570,15 @@ def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id
             *[format_drill(backup.drill) if backup.drill else ""] * drilled,
             *[backup.uuid] * reused,
             *["this" if backup.cluster_id == cluster_id else backup.cluster_id] * shared,
+            *[(backup.verdict or "").replace("_", " ")] * judged,
         )
         for backup in backups
     ]
     headers = ("ID", "VM", "TAKEN", "DISKS", "WRITTEN", "QUIESCED", "SCHEDULE", "DAMAGE")
-    optional = (*["DRILL"] * drilled, *["UUID"] * reused, *["CLUSTER"] * shared)
+    optional = (
+        *["DRILL"] * drilled,
+        *["UUID"] * reused,
+        *["CLUSTER"] * shared,
+        *["VERDICT"] * judged,
+    )
     return tenant_table((*headers, *optional), rows, (backup.tenant for backup in backups))

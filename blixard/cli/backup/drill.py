@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.backup.options import BackupId, Detach, Name, Node, Store
+from blixard.cli.backup.options import Detach, Name, Node, Store
 from blixard.cli.base.completion import pool_names
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
@@ -28,7 +28,9 @@ def split_command(text: str | None, option: str) -> tuple[str, ...]:
 async def drill(
     session: Session,
     name: Name,
-    backup: BackupId = "",
+    backup: Annotated[
+        str, typer.Argument(metavar="[ID]", help="ID of the backup. Default: the newest backup.")
+    ] = "",
     console_text: Annotated[
         str,
         typer.Option(

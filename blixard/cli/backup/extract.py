@@ -14,7 +14,7 @@ from blixard.cli.base.options import command
 from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, backup_point, rank_backups
 
 if TYPE_CHECKING:
     from blixard.backups.catalog import BackupListing
@@ -57,10 +57,11 @@ async def extract(
     """
     # Import these slow modules here, because help and shell completion import every command's
     # module.
-    from blixard.backups.catalog import find_backups  # noqa: PLC0415
+    from blixard.backups.catalog import find_backups, with_verdicts  # noqa: PLC0415
     from blixard.backups.extract import extract_backup  # noqa: PLC0415
     from blixard.backups.packs import CorruptDataError  # noqa: PLC0415
     from blixard.backups.stores import open_directory  # noqa: PLC0415
+    from blixard.scheduler.backup.choice import explain_choice  # noqa: PLC0415
 
     if target is not None and not name:
         raise typer.BadParameter("--to needs the name of a VM", param_hint="NAME")
@@ -74,6 +75,7 @@ async def extract(
                 raise
             hint = "this command takes the key from --key, and not from a setting"
             raise CommandError(error, hint) from error
+        listing = listing._replace(backups=await with_verdicts(stores, listing.backups, store=""))
         if target is None:
             for label, problem in listing.unreadable.items():
                 session.print_note(f"backup {label.id} of {label.name} is damaged: {problem}")
@@ -81,6 +83,9 @@ async def extract(
             session.show_list(found, [each.id for each in found], lambda: backup_table(found))
             return
         chosen = _choose(listing, name)
+        if not (point := backup_point(listing.backups[-1])).is_usable:
+            reason = f"backup {chosen.id} {point.verdict.phrase}"
+            session.print_note(reason if backup else explain_choice(chosen, listing.backups))
         try:
             with transfer_bar(name, quiet=session.settings.quiet) as report:
                 async with stores.open_store("", indexed=False) as handle:
@@ -95,7 +100,7 @@ async def extract(
 
 
 def _choose(listing: BackupListing, name: str) -> VmBackup:
-    """Return the newest backup.
+    """Return the best backup.
 
     Raise an error if a newer backup is unreadable, or if several VMs have had the name, because the
     user may then have meant a different backup from the newest readable one.
@@ -111,4 +116,4 @@ def _choose(listing: BackupListing, name: str) -> VmBackup:
     if len({(backup.uuid, backup.cluster_id) for backup in listing.backups}) > 1:
         message = f"the store has backups of several VMs named {name}: give the backup's ID"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
-    return newest
+    return rank_backups(listing.backups)[0]

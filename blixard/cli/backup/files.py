@@ -20,7 +20,7 @@ from blixard.model.vm_backup import FileKind, VmBackupFile
 _Backup = Annotated[
     str,
     typer.Option(
-        "--backup", metavar="ID", help="ID of the backup. Default: the VM's newest backup."
+        "--backup", metavar="ID", help="ID of the backup. Default: the VM's newest good backup."
     ),
 ]
 _Disk = Annotated[

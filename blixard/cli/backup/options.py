@@ -43,7 +43,8 @@ OptionalName = Annotated[
     ),
 ]
 BackupId = Annotated[
-    str, typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup.")
+    str,
+    typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest good backup."),
 ]
 Detach = Annotated[
     bool,

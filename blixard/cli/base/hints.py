@@ -61,6 +61,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return "--ceph-key-file reads the key from a file"
     if error.field == "without_nics":
         return "--without-nics omits the network interfaces"
+    if error.reason == Reason.BEST_RECOVERY_POINT:
+        return "--data-lost deletes this copy anyway"
     if error.field == "data_lost":
         return _DATA_LOST
     if error.field == "node":

@@ -27,6 +27,8 @@ from blixard.model.vm import Power, Vm
 from blixard.model.vm_backup import VmBackup
 
 PAGE_SIZE = 1000
+ROUTING_SECONDS = 60.0
+"""The time that a list of recovery points may take besides its search of the stores."""
 FREEING_SECONDS = 24 * 3600.0
 """Time limit for deleting backups. Freeing space in a large store is slow."""
 BROWSING_SECONDS = 660.0
@@ -118,6 +120,18 @@ class VmBackupCalls(Calls):
             if not (token := reply.next_page_token):
                 return tuple(backups)
 
+    async def list_recovery_points(
+        self, name: str, *, node: str = "", timeout_seconds: int = 0
+    ) -> r.ListRecoveryPointsReply:
+        """List a VM's disks, replicas, old disks, backups and off-site backups, best first.
+
+        :param timeout_seconds: how long the node waits for its stores and buckets; 0 means 5 s.
+        """
+        request = r.ListRecoveryPointsRequest(name, node, timeout_seconds)
+        return await self._unary(
+            request, r.ListRecoveryPointsReply, timeout_seconds=timeout_seconds + ROUTING_SECONDS
+        )
+
     async def verify_vm_backups(
         self, name: str = "", backups: Sequence[str] = (), *, store: str = "", node: str = ""
     ) -> AsyncGenerator[r.VerifyVmBackupsProgress, None]:
@@ -132,13 +146,21 @@ class VmBackupCalls(Calls):
                 yield item
 
     async def delete_vm_backups(
-        self, backups: Sequence[str] = (), *, name: str = "", store: str = "", node: str = ""
+        self,
+        backups: Sequence[str] = (),
+        *,
+        name: str = "",
+        store: str = "",
+        node: str = "",
+        data_lost: bool = False,
     ) -> r.DeleteVmBackupsReply:
         """Delete backups by ID, and free the space that no backup needs.
 
         IDs that do not exist are ignored.
+
+        :param data_lost: also delete the best reachable recovery point of an existing VM.
         """
-        request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node)
+        request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node, data_lost)
         return await self._unary(request, r.DeleteVmBackupsReply, timeout_seconds=FREEING_SECONDS)
 
     async def restore_vm(
@@ -163,14 +185,16 @@ class VmBackupCalls(Calls):
         pool: str = "",
         progress: Progress | None = None,
         on_backup: Callable[[str], None] | None = None,
+        on_selection: Callable[[str], None] | None = None,
     ) -> Vm:
-        """Restore the VM `name` from a backup, by default its newest.
+        """Restore the VM `name` from a backup, by default its newest good backup.
 
         By default a new VM is created, named `new_name` if that is given, and otherwise `name`.
         `keep_identity` gives the new VM the original UUID, MACs and addresses. With `replace`, the
         backup's disks and definition instead overwrite the existing VM of that name, which must be
         stopped. Use `wait_vm` to wait until the VM is ready. `on_backup` is called with the ID of
-        the backup that was used.
+        the backup that was used and, without `backup`, `on_selection` with the reason for the
+        choice, unless a warning gives that reason.
 
         The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
         omit; ``*`` omits all of them.
@@ -206,6 +230,8 @@ class VmBackupCalls(Calls):
                 vm = item.vm or vm
                 if on_backup is not None and item.backup:
                     on_backup(item.backup)
+                if on_selection is not None and item.selection not in {"", *item.warnings}:
+                    on_selection(item.selection)
                 if progress is not None and item.total_bytes:
                     progress(item.done_bytes, item.total_bytes)
         return present(vm, "VM")
@@ -251,7 +277,7 @@ class VmBackupCalls(Calls):
         store: str = "",
         node: str = "",
     ) -> r.BrowseVmBackupReply:
-        """List a directory in a backup of `name`, by default in its newest backup.
+        """List a directory in a backup of `name`, by default in its newest good backup.
 
         `disk` names a volume in the backup; empty selects the root disk. `partition` 0 selects the
         largest partition, and `path` is absolute within the partition.

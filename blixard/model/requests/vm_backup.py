@@ -95,13 +95,15 @@ class VerifyVmBackupsProgress(Value, frozen=True):
 class DeleteVmBackupsRequest(Value, frozen=True):
     """`backups` are the IDs of the backups to delete. Without IDs, only unused space is freed.
 
-    If `name` is given, the IDs refer to backups of that VM.
+    If `name` is given, the IDs refer to backups of that VM. `data_lost` allows deleting the best
+    reachable recovery point of an existing VM.
     """
 
     name: str = ""
     backups: tuple[str, ...] = ()
     store: str = ""
     node: str = ""
+    data_lost: bool = False
 
 
 class DeleteVmBackupsReply(Value, frozen=True):
@@ -119,7 +121,7 @@ class DeleteVmBackupsReply(Value, frozen=True):
 class RestoreVmRequest(Value, frozen=True):
     """Restores a VM from a backup.
 
-    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup. With
+    `name` is the VM that was backed up. `backup` is the ID; empty selects the best backup. With
     `replace` and without an ID, only backups that this cluster took of the VM `name` are
     considered.
 
@@ -161,7 +163,10 @@ class RestoreVmRequest(Value, frozen=True):
 
 
 class RestoreVmProgress(Value, frozen=True):
-    """The last item has the VM, the ID of the `backup` that was used, and any `warnings`."""
+    """The last item has the VM, the ID of the `backup` that was used, and any `warnings`.
+
+    If the request gave no backup ID, `selection` says why that backup was chosen.
+    """
 
     done_bytes: int = 0
     total_bytes: int = 0
@@ -169,6 +174,7 @@ class RestoreVmProgress(Value, frozen=True):
     backup: str = ""
     warnings: tuple[str, ...] = ()
     operation: str = ""
+    selection: str = ""
 
 
 class RestoreVmDiskRequest(Value, frozen=True):

@@ -24,6 +24,7 @@ from blixard.backups import contents, manifest, marks
 from blixard.backups.catalog import damage_warning
 from blixard.backups.concurrency import run_concurrently
 from blixard.backups.disk_copy import DiskCopy
+from blixard.backups.findings import add_finding
 from blixard.backups.health import read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
@@ -34,6 +35,7 @@ from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
 from blixard.hypervisor.host.layout import volume_uuid
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
+from blixard.model.backup_findings import Finding, verdict_of
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
@@ -44,6 +46,7 @@ from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -219,6 +222,7 @@ class _BackupJob:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(captured, backup_id, schedule)
+        doubts = await self._record_source(captured, backup)
         backup = await handle.run(
             partial(self._publish, backup=backup, captured=captured, image=image)
         )
@@ -229,7 +233,32 @@ class _BackupJob:
                 f"volume {name} is not in the backup: the volume is not attached to the guest yet"
                 for name in sorted(left_out)
             )
-            + ((self._freeze_problem,) if self._freeze_problem else ()),
+            + ((self._freeze_problem,) if self._freeze_problem else ())
+            + doubts,
+        )
+
+    async def _record_source(self, captured: _CheckpointState, backup: VmBackup) -> tuple[str, ...]:
+        """Record any doubt about the disks before the backup becomes visible, and return a warning.
+
+        A damaged disk is still backed up, because it has the only copy of the newest data.
+        """
+        state = self._ports.state()
+        vms = (captured.vm, state.vms.get(self._uuid, captured.vm))
+        findings: set[Finding] = set(
+            filter(None, (source_finding(vm, captured.at_ms) for vm in vms))
+        )
+        # The verification may have passed while the disks were read.
+        if (verdict := verdict_of(findings | recorded_findings(state, backup))).is_good:
+            return ()
+
+        def write(store: OpenStore) -> None:
+            for finding in findings:
+                add_finding(store.directory, manifest.label_of(backup), finding)
+
+        await self._handle.run(write)
+        return (
+            f"backup {backup.id} {verdict.phrase}, so a restore without an ID prefers an earlier "
+            f"backup: see 'blixard vm recovery-points {backup.name}'",
         )
 
     async def _wait_until_settled(self) -> VmRecord:

@@ -7,14 +7,13 @@ the packs that were already uploaded.
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Collection, Iterable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import marks
+from blixard.backups.findings import remove_orphaned_findings
 from blixard.backups.health import read_health
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.offsite import cluster_state
@@ -28,9 +27,10 @@ from blixard.model.offsite import OffsiteCopySpec, OffsiteResult
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.vm_backup import IDS_MAX, backup_id
 from blixard.model.volume import MIB
+from blixard.reconcile.backup.offsite_retention import BackupOrigin, BucketRetention
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.outcomes import raise_if_refused
-from blixard.scheduler.backup.offsite import lock_until, retained_ids, time_of
+from blixard.scheduler.backup.offsite import lock_until, retained_ids
 from blixard.state.nodes.state_backup import pack
 
 PRUNE_INTERVAL_MS = 6 * 3_600_000
@@ -44,6 +44,7 @@ class BucketMemory:
     store_id: str = ""
     pack_locks: dict[str, int] = field(default_factory=dict)
     pruned_at_ms: int = 0
+    origins: dict[BackupLabel, BackupOrigin] = field(default_factory=dict)
 
 
 async def run_offsite_copy(
@@ -70,13 +71,17 @@ async def run_offsite_copy(
         # List the backups before scanning the packs, so that the scan finds all of their chunks.
         available = await source.run(_intact_labels)
         stored = await bucket.run(lambda store: set(store.directory.labels()))
-        tied = _sharing_a_second(available | stored)
-        exact_ms = await source.run(partial(_read_times, labels=tied & available))
-        exact_ms |= await bucket.run(partial(_read_times, labels=tied - available))
+        memory.origins = {
+            label: memory.origins[label] for label in memory.origins.keys() & (available | stored)
+        }
+        retention = BucketRetention(spec.keep, memory.origins)
+        await source.run(partial(retention.read_source, labels=available))
+        await bucket.run(partial(retention.read_bucket, labels=stored))
+        retention.add_drills(ports.state(), spec.name)
         until = lock_until(spec.lock_days, ports.now_ms())
         target = await bucket.run(partial(_open_target, spec=spec, until=until, memory=memory))
         copier = BackupCopier(source, bucket, target)
-        run = _Run(ports, spec, bucket, target, copier, stored, exact_ms)
+        run = _Run(ports, spec, bucket, target, copier, stored, retention)
         result = await run.perform(available, memory)
         stores.health[spec.name] = await bucket.run(lambda store: read_health(store.directory))
     if run.problems:
@@ -112,11 +117,11 @@ class _Run:
         target: BucketTarget,
         copier: BackupCopier,
         stored: set[BackupLabel],
-        exact_ms: dict[str, int],
+        retention: BucketRetention,
     ) -> None:
         self._ports, self._spec, self._bucket = ports, spec, bucket
         self._target, self._copier, self._stored = target, copier, stored
-        self._exact_ms = exact_ms
+        self._retention = retention
         self.problems: list[str] = []
 
     async def perform(self, available: set[BackupLabel], memory: BucketMemory) -> OffsiteResult:
@@ -125,15 +130,22 @@ class _Run:
         damaged = await self._bucket.run(lambda store: marks.damaged_backups(store.directory))
         wanted = self._retained(available | self._stored, damaged - available)
         existing = wanted & self._stored
+        # Findings go first, so that a bad backup never appears in the bucket as a good backup.
+        await self._upload_findings(wanted | self._stored)
         # Copy the newest backups first, because they matter most if the run is cut short.
         for label in sorted(wanted - existing, key=lambda label: label.id, reverse=True):
             await self._copy(label)
         copied_count = len((wanted - existing) & self._stored)
         short = await self._bucket.run(lambda _: self._target.with_short_lock(existing))
+        writer = self._target.writer
+        await self._bucket.run(partial(self._retention.lock_findings, writer=writer, labels=short))
         for label in sorted({*short, *(existing & damaged & available)}):
             await self._renew(label, is_damaged=label in damaged)
+        # A drill may have ended while the backups were being copied.
+        self._retention.add_drills(self._ports.state(), self._spec.name)
+        await self._upload_findings(self._stored)
         deleted_count = await self._delete_expired()
-        freed_bytes, writer = await self._prune(memory), self._target.writer
+        freed_bytes = await self._prune(memory)
         return OffsiteResult(
             backups=len(self._stored),
             copied_backups=copied_count,
@@ -142,6 +154,10 @@ class _Run:
             freed_bytes=freed_bytes,
             locked_until_ms=writer.lock_until * 1000,
         )
+
+    async def _upload_findings(self, labels: set[BackupLabel]) -> None:
+        upload = partial(self._retention.upload_findings, writer=self._target.writer, labels=labels)
+        await self._bucket.run(upload)
 
     async def _back_up_state(self) -> None:
         state, now_ms = self._ports.state(), self._ports.now_ms()
@@ -198,7 +214,7 @@ class _Run:
     async def _delete_expired(self) -> int:
         """Delete the backups that are neither kept nor locked, and return their number."""
         deletable = await self._bucket.run(self._find_deletable)
-        deleted_count = 0
+        deleted: set[BackupLabel] = set()
         for (name, tenant), labels in sorted(deletable.items()):
             for start in range(0, len(labels), IDS_MAX):
                 batch = labels[start : start + IDS_MAX]
@@ -211,15 +227,19 @@ class _Run:
                 )
                 # The proposal also proves that this node is still part of the quorum.
                 raise_if_refused(await self._ports.propose(note))
-                deleted = await self._bucket.run(partial(_delete_manifests, labels=batch))
-                self._stored -= deleted
-                deleted_count += len(deleted)
-        return deleted_count
+                deleted |= await self._bucket.run(partial(_delete_manifests, labels=batch))
+        if deleted:
+            self._stored -= deleted
+            await self._bucket.run(lambda store: remove_orphaned_findings(store.directory, deleted))
+        return len(deleted)
 
     def _find_deletable(self, store: OpenStore) -> dict[tuple[str, str], list[BackupLabel]]:
         """Return the expired backups without a lock, by VM name and tenant. Blocking."""
         damaged = marks.damaged_backups(store.directory)
-        expired = sorted(self._stored - self._retained(self._stored, damaged))
+        # The backups of another cluster may be all that is left of that cluster.
+        cluster_id = self._ports.state().cluster_id
+        owned = {each for each in self._stored if self._retention.cluster_of(each) == cluster_id}
+        expired = sorted(owned - self._retained(owned, damaged))
         locks = self._target.writer.locks(map(store.directory.manifest_path, expired))
         unlocked = {
             each for each, until in zip(expired, locks, strict=True) if until <= time.time()
@@ -227,12 +247,12 @@ class _Run:
         # An unreadable manifest must not displace a readable one.
         uuids = {label.uuid for label in unlocked}
         related = unlocked.union(
-            label for label in self._stored.difference(expired) if label.uuid in uuids
+            label for label in owned.difference(expired) if label.uuid in uuids
         )
         tenants = {label: _read_tenant(store, label) for label in related}
         damaged |= {label for label, tenant in tenants.items() if tenant is None}
         deletable: dict[tuple[str, str], list[BackupLabel]] = {}
-        for label in sorted(unlocked - self._retained(self._stored, damaged)):
+        for label in sorted(unlocked - self._retained(owned, damaged)):
             deletable.setdefault((label.name, tenants[label] or ""), []).append(label)
         return deletable
 
@@ -254,20 +274,7 @@ class _Run:
     def _retained(
         self, labels: Iterable[BackupLabel], damaged: Collection[BackupLabel]
     ) -> set[BackupLabel]:
-        by_vm: dict[str, list[BackupLabel]] = {}
-        for label in labels:
-            by_vm.setdefault(label.uuid, []).append(label)
-        retained: set[BackupLabel] = set()
-        for group in by_vm.values():
-            ids = retained_ids(
-                (label.id for label in group),
-                self._spec.keep,
-                self._ports.now_ms(),
-                {label.id for label in group if label in damaged},
-                self._exact_ms,
-            )
-            retained.update(label for label in group if label.id in ids)
-        return retained
+        return self._retention.retained(labels, damaged, self._ports.state(), self._ports.now_ms())
 
 
 def _open_target(
@@ -288,21 +295,6 @@ def _intact_labels(store: OpenStore) -> set[BackupLabel]:
 def _clear_damage(store: OpenStore, label: BackupLabel) -> None:
     store.directory.read_manifest(label)  # raises if the damage is in the manifest
     marks.set_backup_damage(store.directory, label, "")
-
-
-def _sharing_a_second(labels: set[BackupLabel]) -> set[BackupLabel]:
-    """Return the backups whose IDs do not tell which of a VM's backups is newer."""
-    seconds = {label: (label.uuid, time_of(label.id)) for label in labels}
-    counts = Counter(seconds.values())
-    return {label for label in labels if counts[seconds[label]] > 1}
-
-
-def _read_times(store: OpenStore, labels: Iterable[BackupLabel]) -> dict[str, int]:
-    times = {}
-    for label in labels:
-        with suppress(CorruptDataError, FileNotFoundError):
-            times[label.id] = store.directory.read_head(label).backup.created_at_ms
-    return times
 
 
 def _read_tenant(store: OpenStore, label: BackupLabel) -> str | None:

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager
 from weakref import WeakKeyDictionary
 
-from blixard.backups.catalog import list_backups
+from blixard.backups.catalog import list_backups, with_verdicts
 from blixard.backups.stores import BackupStores
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts
@@ -69,7 +69,10 @@ async def within_quota(
         stored = await list_backups(ports.stores, store=new.store)
         # If the store already has this backup ID, the request is a retry and needs no more quota.
         if all(backup.id != backup_id for backup in stored):
-            expiring_ids = () if expiring is None else expiring(stored)
+            expiring_ids: Collection[str] = ()
+            if expiring is not None:
+                judged = await with_verdicts(ports.stores, stored, store=new.store, state=state)
+                expiring_ids = expiring(judged)
             counted = {
                 backup.id: backup for backup in (*earlier, *stored) if backup.id not in expiring_ids
             }

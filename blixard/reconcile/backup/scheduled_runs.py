@@ -8,7 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from blixard.backups.catalog import delete_backups, list_backups
+from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
 from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
@@ -16,6 +16,7 @@ from blixard.backups.verifying import DamageAssessor
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
@@ -27,7 +28,14 @@ from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.quota import QuotaExceededError, within_quota
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.scheduler.backup.ownership import is_owned_by_schedule
-from blixard.scheduler.backup.retention import BackupSummary, select_retained
+from blixard.scheduler.backup.retention import (
+    DAMAGED,
+    LAST_DRILLED,
+    LAST_GOOD,
+    BackupSummary,
+    select_retained,
+)
+from blixard.state.backup.findings import awaits_drill
 
 
 class ScheduledBackups:
@@ -79,9 +87,9 @@ class ScheduledBackups:
         if schedule is None or vm is None or schedule.spec.paused or not schedule.covers(vm):
             return
         store = schedule.spec.store
-        verdicts = await apply_retention(
-            ports, schedule, await list_backups(ports.stores, uuid, store=store)
-        )
+        backups = await list_backups(ports.stores, uuid, store=store)
+        backups = await with_verdicts(ports.stores, backups, store=store, state=ports.state())
+        verdicts = await apply_retention(ports, schedule, backups)
         expired = [verdict.backup for verdict in verdicts if not verdict.kept_by]
         if not expired:
             return
@@ -104,7 +112,7 @@ async def apply_retention(
     Before any backup expires, the backups that would be kept are checked for damage. Otherwise
     retention could keep a damaged backup and delete an intact backup.
 
-    :param backups: oldest first.
+    :param backups: oldest first, with their verdicts.
     :raises BlixardError: if the store cannot be read.
     """
     owned = {
@@ -113,12 +121,10 @@ async def apply_retention(
         if is_owned_by_schedule(ports.state().cluster_id, schedule, backup)
     }
     zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
+    in_doubt = bool(backups) and awaits_drill(ports.state(), backups[0].uuid)
     while True:
-        summaries = [
-            BackupSummary(key, backup.created_at_ms, intact.get(key, True))
-            for key, backup in owned.items()
-        ]
-        rules = select_retained(summaries, schedule.spec.keep, now_ms, zone)
+        summaries = [_summary(owned[key], is_intact=intact.get(key, True)) for key in owned]
+        rules = select_retained(summaries, schedule.spec.keep, now_ms, zone, awaits_drill=in_doubt)
         unchecked = [owned[key] for key in rules if key not in intact]
         if len(rules) == len(owned) or not unchecked:
             return [
@@ -128,23 +134,39 @@ async def apply_retention(
             intact |= await visit.run(partial(_restorable_by_id, backups=unchecked))
 
 
+def _summary(backup: VmBackup, *, is_intact: bool = True) -> BackupSummary:
+    verdict = (backup.verdict or PointVerdict.UNCHECKED) if is_intact else PointVerdict.DAMAGED
+    return BackupSummary(backup.id, backup.created_at_ms, verdict)
+
+
 def _expiring_backup_ids(
     ports: BackupPorts, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
 ) -> set[str]:
     """Return the IDs of the backups that retention keeps now but removes after one more backup.
 
     These do not count against the quota. Otherwise a schedule that keeps as many backups as the
-    quota allows could never take another backup.
+    quota allows could never take another backup. For the same reason, the result includes the
+    backups that are kept in addition to the schedule's rules.
     """
     cluster_id, now_ms = ports.state().cluster_id, ports.now_ms()
     keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
     summaries = [
-        BackupSummary(backup.id, backup.created_at_ms)
+        _summary(backup)
         for backup in backups
         if backup.uuid == vm.uuid and is_owned_by_schedule(cluster_id, schedule, backup)
     ]
-    after = select_retained([*summaries, BackupSummary("new", now_ms)], keep, now_ms, zone)
-    return select_retained(summaries, keep, now_ms, zone).keys() - after.keys()
+    select = partial(
+        select_retained,
+        keep=keep,
+        now_ms=now_ms,
+        zone=zone,
+        awaits_drill=awaits_drill(ports.state(), vm.uuid),
+    )
+    after = select([*summaries, BackupSummary("new", now_ms)])
+    counted = {
+        key for key, rules in after.items() if set(rules) - {LAST_GOOD, LAST_DRILLED, DAMAGED}
+    }
+    return select(summaries).keys() - counted
 
 
 def deletion_audit_command(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:

@@ -3,7 +3,7 @@
 A VM's name can be reused, and a store can be shared by several clusters. The name therefore does
 not identify the VM that was backed up. The VM's UUID and the cluster's ID are needed for that.
 
-All functions take the backups that match the requested name, oldest first.
+All functions take the backups that match the requested name, oldest first, with their verdicts.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, backup_point, rank_backups
 
 IDS_SHOWN = 5
 
 
-def choose_for_replacement(
+def candidates_for_replacement(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None, target: VmRecord | None
-) -> VmBackup | None:
-    """Return the backup that may overwrite an existing VM, or None if the caller has to choose.
+) -> list[VmBackup]:
+    """Return the backups that may overwrite an existing VM; none if the caller has to choose.
 
     :param source: the VM that has the requested name now.
     :param target: the VM to overwrite. It differs from `source` if the caller asked to restore one
@@ -31,25 +31,63 @@ def choose_for_replacement(
         uuids = {source.uuid}
     elif target is not None and target.uuid in uuids:
         uuids = {target.uuid}
-    if len(uuids) != 1:
-        return None
-    return next((backup for backup in reversed(local) if backup.uuid in uuids), None)
+    return [backup for backup in local if {backup.uuid} == uuids]
 
 
-def choose_for_copy(
+def candidates_for_copy(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None
-) -> VmBackup | None:
-    """Return the backup for a restore that overwrites nothing.
+) -> list[VmBackup]:
+    """Return the backups of one VM of one cluster, for a restore that overwrites nothing.
 
     Backups of `source` (the VM that has the name now) are preferred, then those of this cluster.
     Other backups are accepted too, so that a VM can be restored on a new cluster.
     """
+    if not backups:
+        return []
     uuid = "" if source is None else source.uuid
-    return max(
-        reversed(backups),
-        key=lambda backup: (backup.uuid == uuid, backup.cluster_id == cluster_id),
-        default=None,
+    newest = max(
+        reversed(backups), key=lambda backup: (backup.uuid == uuid, backup.cluster_id == cluster_id)
     )
+    origin = (newest.uuid, newest.cluster_id)
+    return [backup for backup in backups if (backup.uuid, backup.cluster_id) == origin]
+
+
+def best_backup(candidates: Sequence[VmBackup]) -> VmBackup | None:
+    """Return the best candidate, which is a bad backup only if all candidates are bad."""
+    return next(iter(rank_backups(candidates)), None)
+
+
+def needs_explicit_id(backup: VmBackup) -> bool:
+    """Return whether a backup may overwrite a VM only if the caller gives the backup's ID."""
+    return not backup_point(backup).is_usable
+
+
+def explain_choice(chosen: VmBackup, candidates: Sequence[VmBackup]) -> str:
+    """Return why `best_backup` has chosen a backup."""
+    verdict, newest = backup_point(chosen).verdict, candidates[-1]
+    if not verdict.is_good:
+        return (
+            f"store {chosen.store} has no good backup of {chosen.name}: backup {chosen.id} "
+            f"{verdict.phrase}"
+        )
+    text = f"backup {chosen.id} is the newest good backup of {chosen.name}, and {verdict.phrase}"
+    if newest == chosen:
+        return text
+    skipped = len(candidates) - 1 - candidates.index(chosen)
+    subject = "The newer backup" if skipped == 1 else f"{skipped} newer backups are bad: backup"
+    return (
+        f"{text}. {subject} {newest.id} {backup_point(newest).verdict.phrase}. To restore that "
+        "backup, give its ID"
+    )
+
+
+def is_in_history_of(vm: VmRecord, cluster_id: str, backup: VmBackup) -> bool:
+    """Return whether a backup holds an earlier state of the VM's data.
+
+    A restore can give a VM's UUID to a VM of another cluster. From then on, their data diverges.
+    """
+    is_inherited = backup.created_at_ms < vm.created_at_ms
+    return backup.uuid == vm.uuid and (backup.cluster_id == cluster_id or is_inherited)
 
 
 def describe_origin(backup: VmBackup, cluster_id: str) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime
 
 from blixard.model.offsite import OffsiteCopy, OffsiteCopyRecord, OffsiteState
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.schedule import Retention
 from blixard.scheduler.backup.retention import BackupSummary, select_retained
 from blixard.state.cluster import ClusterState
@@ -90,17 +91,22 @@ def retained_ids(
     now_ms: int,
     damaged: Collection[str] = (),
     exact_ms: Mapping[str, int] | None = None,
+    *,
+    verdicts: Mapping[str, PointVerdict] | None = None,
+    awaits_drill: bool = False,
 ) -> set[str]:
     """Return the backups of one VM, or of one cluster's state, that a bucket keeps.
 
-    A backup's time is taken from its ID, which saves a request for each manifest in each run.
+    A backup's time is taken from its ID, so that nodes of all versions keep the same backups.
     An ID has only whole seconds, so `exact_ms` must have the backups that share their second.
     """
     times = exact_ms or {}
+    known = {**(verdicts or {}), **dict.fromkeys(damaged, PointVerdict.DAMAGED)}
     summaries = [
-        BackupSummary(id_, times.get(id_) or time_of(id_), id_ not in damaged) for id_ in ids
+        BackupSummary(id_, times.get(id_) or time_of(id_), known.get(id_, PointVerdict.UNCHECKED))
+        for id_ in ids
     ]
-    return set(select_retained(summaries, keep, now_ms, UTC))
+    return set(select_retained(summaries, keep, now_ms, UTC, awaits_drill=awaits_drill))
 
 
 def time_of(backup_id: str) -> int:

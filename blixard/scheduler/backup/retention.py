@@ -7,12 +7,16 @@ backup was taken for a long time, or if a clock runs ahead.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from datetime import date, datetime, tzinfo
 from typing import NamedTuple
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS
+from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
 from blixard.model.schedule import Retention
+
+LAST_GOOD, LAST_DRILLED, DAMAGED = "last good", "last passed drill", "damaged"
+"""The rules that keep a backup in addition to the configured rules."""
 
 _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
     "daily": lambda day: day,
@@ -22,20 +26,33 @@ _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
 
 
 class BackupSummary(NamedTuple):
-    """The facts about a backup that retention needs. `is_intact` means no known damage."""
+    """The facts about a backup that retention needs."""
 
     id: str
     at_ms: int
-    is_intact: bool = True
+    verdict: PointVerdict = PointVerdict.UNCHECKED
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether the store is believed to have all of the backup's data."""
+        return self.verdict is not PointVerdict.DAMAGED
 
 
 def select_retained(
-    backups: Iterable[BackupSummary], keep: Retention, now_ms: int, zone: tzinfo
+    backups: Iterable[BackupSummary],
+    keep: Retention,
+    now_ms: int,
+    zone: tzinfo,
+    *,
+    awaits_drill: bool = False,
 ) -> dict[str, tuple[str, ...]]:
     """Return the IDs of one VM's backups to keep, each with the rules that keep it.
 
-    Every rule keeps the newest intact backup. A backup that is damaged or dated in the future does
-    not count towards any rule.
+    The newest intact backup is always kept, and each period keeps its best backup. A backup that is
+    damaged or dated in the future does not count towards any rule. Other bad backups count, so that
+    they cannot fill the store.
+
+    :param awaits_drill: whether the VM's new backups are in doubt until a drill has passed.
     """
     newest_first = sorted(backups, key=lambda backup: (backup.at_ms, backup.id), reverse=True)
     if keep == Retention():
@@ -47,18 +64,47 @@ def select_retained(
         backup.id: ("dated in the future",) for backup in future
     }
     retained |= {backup.id: ("last",) for backup in intact[: keep.last]}
+    points = rank_points(
+        RecoveryPoint(PointKind.BACKUP, id_, at_ms=at_ms, reachable=True, verdict=verdict)
+        for id_, at_ms, verdict in intact
+    )
     for rule, period_of in _PERIODS.items():
-        newest: dict[Hashable, BackupSummary] = {}
-        for backup in intact:
-            day = datetime.fromtimestamp(backup.at_ms // 1000, zone).date()
-            newest.setdefault(period_of(day), backup)
-        for backup in list(newest.values())[: getattr(keep, rule)]:
-            retained[backup.id] = (*retained.get(backup.id, ()), rule)
+        best: dict[Hashable, RecoveryPoint] = {}
+        for point in points:
+            day = datetime.fromtimestamp(point.at_ms // 1000, zone).date()
+            best.setdefault(period_of(day), point)
+        for point in sorted(best.values(), key=lambda point: -point.at_ms)[: getattr(keep, rule)]:
+            retained[point.id] = (*retained.get(point.id, ()), rule)
+    if intact:
+        retained.setdefault(intact[0].id, ("newest",))
     # A damaged backup may be partly recoverable, so keep it if it is newer than the oldest intact
     # backup that is kept.
     oldest_ms = min((backup.at_ms for backup in intact if backup.id in retained), default=0)
-    return retained | {
-        backup.id: ("damaged",)
-        for backup in past
-        if not backup.is_intact and backup.at_ms > oldest_ms
-    }
+    return (
+        _safeguards(points, awaits_drill=awaits_drill)
+        | retained
+        | {
+            backup.id: (DAMAGED,)
+            for backup in past
+            if not backup.is_intact and backup.at_ms > oldest_ms
+        }
+    )
+
+
+def _safeguards(
+    ranked: Sequence[RecoveryPoint], *, awaits_drill: bool
+) -> dict[str, tuple[str, ...]]:
+    """Return the good backups that newer backups must not displace."""
+    kept: dict[str, tuple[str, ...]] = {}
+    if ranked and ranked[0].is_usable:
+        kept[ranked[0].id] = (LAST_GOOD,)
+    drilled = next((point for point in ranked if point.verdict is PointVerdict.DRILL_PASSED), None)
+    bad_ms = max((point.at_ms for point in ranked if not point.is_usable), default=0)
+    if drilled is not None and (awaits_drill or bad_ms > drilled.at_ms):
+        kept[drilled.id] = (LAST_DRILLED,)
+    elif awaits_drill:
+        # Retention runs before a new backup's drill, while that backup still counts as good.
+        earlier = (point for point in ranked if point.is_usable and point.at_ms < bad_ms)
+        if (fallback := next(earlier, None)) is not None:
+            kept[fallback.id] = (LAST_GOOD,)
+    return kept

@@ -13,11 +13,13 @@ from functools import partial
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.backups.catalog import save_finding
 from blixard.backups.manifest import Manifest
 from blixard.backups.packs import CorruptDataError
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
+from blixard.model.backup_findings import drill_finding
 from blixard.model.drill import DEFAULT_TIMEOUT_SECONDS, DRILLS_LEVEL, DrillOrigin, DrillResult
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, OperationState
@@ -62,7 +64,9 @@ class DrillService:
         if (outcome := ctx.stored_outcome()) is not None:
             record = node_ctx.state.backup_operations.get(outcome.key)
         else:
-            ctx, backup, _ = await select_backup(ctx, request.store, request.name, request.backup)
+            ctx, backup, *_ = await select_backup(
+                ctx, request.store, request.name, request.backup, newest=True
+            )
             drill = _Drill(ctx, request, backup, self._import_tracker)
             run = node_ctx.backup_ports.operations.start(call_key(ctx), drill.run)
             await until_begun(run)
@@ -142,6 +146,10 @@ class _Drill:
         else:
             result = replace(self._result, passed=True)
         await run.advance(OperationState.COMPLETING, "removing the temporary VM", result)
+        try:
+            await save_finding(self._node_ctx.backups, self._backup, drill_finding(result))
+        except BlixardError as error:
+            run.notes = (f"the result is not saved in the backup store: {error.message}",)
         await self._wait_for_removal(temporary_name(run.id))
         if not result.passed:
             raise BlixardError(Code.FAILED_PRECONDITION, result.message)

@@ -72,7 +72,7 @@ class RestoreService:
         target = (
             ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
         )
-        ctx, backup, warnings = await select_backup(
+        ctx, backup, warnings, explanation = await select_backup(
             ctx, request.store, request.name, request.backup, overwrites=target
         )
         warnings += _label_warnings(ctx.node_ctx, request, backup, target)
@@ -89,7 +89,7 @@ class RestoreService:
             except CorruptDataError as error:
                 raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
             run.notes = (*last.warnings, *warnings)
-            return replace(last, warnings=run.notes, operation=run.operation)
+            return replace(last, warnings=run.notes, operation=run.operation, selection=explanation)
 
         run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)
         items = progress_items(run, r.RestoreVmProgress, detach=request.detach)

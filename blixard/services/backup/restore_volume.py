@@ -71,7 +71,7 @@ class VolumeRestoreService:
             return
         ctx.check_level(c.INTEGRITY_LEVEL)
         check_detach(ctx, detach=request.detach)
-        ctx, backup, warnings = await select_backup(
+        ctx, backup, warnings, _ = await select_backup(
             ctx, request.store, request.name, request.backup
         )
         ctx = _with_volume_tenant(ctx, request, backup)

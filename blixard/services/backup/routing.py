@@ -10,6 +10,7 @@ from typing import Any
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.recovery_point import RECOVERY_POINTS_LEVEL
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.services.backup.fencing import is_reachable
 from blixard.services.base.call import Call
@@ -38,6 +39,8 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
     if request.node:
         requested_node: str = request.node
         return requested_node if requested_node in state.nodes else local_node
+    if isinstance(request, r.ListRecoveryPointsRequest) and state.level < RECOVERY_POINTS_LEVEL:
+        return local_node  # the VM's node may not know the method yet
     vm = state.vm(request.name)
     return local_node if vm is None or unreachable_reason(state, vm.node) else vm.node
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.offsite import OFFSITE_LEVEL
+from blixard.model.recovery_point import SEARCH_SECONDS_MAX
 from blixard.model.replicated import commands as c
 from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS, FILE_PATH
-from blixard.services.backup import jobs, offsite, schedules, service, single_files
+from blixard.services.backup import jobs, offsite, recovery_points, schedules, service, single_files
 from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
@@ -20,7 +21,7 @@ from blixard.services.base.rpc import Rpc, bound
 from blixard.services.validation import drills as drill_checks
 from blixard.services.validation import offsite as offsite_checks
 from blixard.services.validation import schedules as schedule_checks
-from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
+from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER, seconds
 
 STORE_NAME_MAX = 128
 _STORE = {"store": line(STORE_NAME_MAX)}
@@ -37,6 +38,11 @@ _FILE = {
 RPCS = (
     Rpc(r.BackupVmRequest, service.backup_vm, {**NAME, **_STORE}),
     Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUP_FILTER, **OWNER, **PAGE_RULES}),
+    Rpc(
+        r.ListRecoveryPointsRequest,
+        recovery_points.list_recovery_points,
+        {**NAME, **NODE, "timeout_seconds": seconds(SEARCH_SECONDS_MAX)},
+    ),
     Rpc(
         r.VerifyVmBackupsRequest,
         service.verify_vm_backups,

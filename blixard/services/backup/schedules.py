@@ -9,7 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups.catalog import delete_backups, list_backups
+from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.drill import DRILLS_LEVEL
@@ -147,7 +147,8 @@ async def prune_backup_schedule(
     check_local_node(ctx)
     node_ctx, schedule = ctx.node_ctx, _require_schedule(ctx.node_ctx.state, request.name)
     store, backups_by_vm = schedule.spec.store, dict[str, list[VmBackup]]()
-    for backup in await list_backups(node_ctx.backups, store=store):
+    stored = await list_backups(node_ctx.backups, store=store)
+    for backup in await with_verdicts(node_ctx.backups, stored, store=store, state=node_ctx.state):
         backups_by_vm.setdefault(backup.uuid, []).append(backup)
     verdicts, to_delete = [], []
     for vm in sorted(covered_vms(node_ctx.state, schedule), key=lambda vm: vm.name):

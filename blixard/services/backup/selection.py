@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.backups.catalog import with_verdicts
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import StoreHandle
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, backup_point
 from blixard.scheduler.backup import choice as backup_choice
 from blixard.services.backup.access import (
     ambiguous_name_error,
@@ -25,29 +27,45 @@ from blixard.services.base.context import CallContext
 
 
 class SelectedBackup(NamedTuple):
-    """A selected backup, with a call context that has been authorized on that backup."""
+    """A selected backup, with a call context that has been authorized on that backup.
+
+    `explanation` says why the backup was selected; '' if the caller gave its ID.
+    """
 
     ctx: CallContext
     backup: VmBackup
     warnings: tuple[str, ...]
+    explanation: str
 
 
 async def select_backup(
-    ctx: CallContext, store: str, name: str, backup_id: str, *, overwrites: VmRecord | None = None
+    ctx: CallContext,
+    store: str,
+    name: str,
+    backup_id: str,
+    *,
+    overwrites: VmRecord | None = None,
+    newest: bool = False,
 ) -> SelectedBackup:
-    """Return the backup with the given ID, or else the newest backup of the VM `name`.
+    """Return the backup with the given ID, or else the best backup of the VM `name`.
 
     :param overwrites: the VM whose disks the restore replaces.
+    :param newest: prefer the newest backup to the best backup.
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
     """
     source, cluster_id = ctx.node_ctx.state.vm(name), ctx.node_ctx.state.cluster_id
     listing = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
-    if overwrites is not None and not backup_id:
-        backup = backup_choice.choose_for_replacement(
-            listing.backups, cluster_id, source, overwrites
+    backups = await with_verdicts(
+        ctx.node_ctx.backups, listing.backups, store=store, state=ctx.node_ctx.state
+    )
+    overwrites_by_default = overwrites is not None and not backup_id
+    if overwrites_by_default:
+        candidates = backup_choice.candidates_for_replacement(
+            backups, cluster_id, source, overwrites
         )
     else:
-        backup = backup_choice.choose_for_copy(listing.backups, cluster_id, source)
+        candidates = backup_choice.candidates_for_copy(backups, cluster_id, source)
+    backup = backup_choice.best_backup(candidates[-1:] if newest else candidates)
     ctx = authorize_backups(ctx, with_unreadable(listing, store) if backup is None else [backup])
     for label, reason in listing.unreadable.items():
         # If a newer backup is unreadable, fail. Falling back to an older backup would silently
@@ -62,8 +80,22 @@ async def select_backup(
         raise backup_not_found_error(
             ctx, store, name, backup_id, field="backup" if backup_id else "name"
         )
-    warnings = _selection_warnings(backup, listing.backups, cluster_id, overwrites or source)
-    return SelectedBackup(ctx, backup, tuple(warnings))
+    explanation = "" if backup_id else backup_choice.explain_choice(backup, candidates)
+    is_bad = backup_choice.needs_explicit_id(backup)
+    if overwrites_by_default and is_bad:
+        if backup.damage:
+            raise damaged_backup_error(backup.id, backup.name, backup.damage)
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{explanation}. Look for a better copy with 'blixard vm recovery-points {name}', or "
+            "give the backup's ID to restore it anyway",
+            field="backup",
+        )
+    warnings = list(_selection_warnings(backup, backups, cluster_id, overwrites or source))
+    if is_bad or backup != candidates[-1]:
+        warnings.append(explanation or f"backup {backup.id} {backup_point(backup).verdict.phrase}")
+    as_stored = replace(backup, damage=UNSET, verdict=UNSET)
+    return SelectedBackup(ctx, as_stored, tuple(warnings), explanation)
 
 
 async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
@@ -116,7 +148,8 @@ def _selection_warnings(
             f"{backup_choice.describe_origin(backup, cluster_id)}, not of "
             f"this cluster's VM {vm.name} ({vm.uuid})"
         )
-    if (newest := candidates[-1]) != backup:
+    newest = candidates[-1]
+    if (newest.uuid, newest.cluster_id) != (backup.uuid, backup.cluster_id):
         yield (
             f"backup {newest.id} is newer, but was taken of "
             f"{backup_choice.describe_origin(newest, cluster_id)}: to restore that backup, give "

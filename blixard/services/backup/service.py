@@ -9,7 +9,13 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from blixard.backups.catalog import damage_warnings, delete_backups, find_backups, with_damage
+from blixard.backups.catalog import (
+    BackupListing,
+    damage_warnings,
+    delete_backups,
+    find_backups,
+    with_verdicts,
+)
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
 from blixard.model import requests as r
@@ -23,7 +29,7 @@ from blixard.reconcile.backup.create import BackupResult, VmMigratedError
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.backup.quota import within_quota
 from blixard.reconcile.notifications.reporting import report_event
-from blixard.scheduler.backup.choice import choose_for_replacement
+from blixard.scheduler.backup import choice
 from blixard.services.backup.access import (
     ambiguous_name_error,
     authorization_key,
@@ -36,10 +42,11 @@ from blixard.services.backup.access import (
     with_unreadable,
 )
 from blixard.services.backup.operations import check_detach, progress_items
+from blixard.services.backup.recovery_points import check_backup_deletion
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
-from blixard.services.views.backup_operations import with_drill_result
+from blixard.services.views.backup_operations import listed_backup
 from blixard.state.cluster import ClusterState
 from blixard.state.notifications import backup_failed
 from blixard.state.vm.streaming import streaming_blocker
@@ -121,19 +128,21 @@ async def list_vm_backups(
         )
     if not matching:
         authorize_backups(ctx, ())
-    default = None
-    if request.name:
-        default = choose_for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
-    backups, token = paginate(
-        allowed, request, lambda backup: ("", backup.created_at_ms, backup.id)
+    judged = await with_verdicts(ctx.node_ctx.backups, allowed, store=request.store, state=state)
+    candidates = choice.candidates_for_replacement(
+        judged if request.name else (), state.cluster_id, state.vm(request.name), None
     )
-    backups = await with_damage(ctx.node_ctx.backups, backups, store=request.store)
+    default = choice.best_backup(candidates)
+    # A playbook restores `default_backup` by ID, so that restore cannot explain the choice.
+    if default and choice.needs_explicit_id(candidates[-1]) and not candidates[-1].damage:
+        warnings.append(choice.explain_choice(default, candidates))
+    backups, token = paginate(judged, request, lambda backup: ("", backup.created_at_ms, backup.id))
     return r.ListVmBackupsReply(
-        backups=tuple(with_drill_result(state, backup) for backup in backups),
+        backups=tuple(listed_backup(state, backup) for backup in backups),
         next_page_token=token,
         warnings=(*(() if request.page_token else warnings), *damage_warnings(backups)),
         cluster_id=state.cluster_id,
-        default_backup="" if default is None else default.id,
+        default_backup="" if default is None or choice.needs_explicit_id(default) else default.id,
     )
 
 
@@ -164,7 +173,10 @@ async def verify_vm_backups(
         verifier = await handle.run(lambda store: Verifier(store.chunks, add_progress))
 
         async def verify(backup: VmBackup, _progress: object) -> str | None:
-            return await handle.run(lambda store: verifier.check(label_of(backup)))
+            label, now_ms = label_of(backup), ctx.node_ctx.now_ms()
+            if (problem := await handle.run(lambda store: verifier.check(label))) == "":
+                await handle.run(lambda store: verifier.record_verified(label, now_ms))
+            return problem
 
         for backup in selected:
             items = run_with_progress(partial(verify, backup), name="verify", total_bytes=0)
@@ -185,19 +197,19 @@ async def delete_vm_backups(
     A retry finishes an interrupted deletion.
     """
     ctx.check_level(BACKUPS_LEVEL)
-    store, backups = ctx.node_ctx.backups.resolve_name(request.store), []
+    store, listing = ctx.node_ctx.backups.resolve_name(request.store), BackupListing((), {})
     if request.backups:
-        backups = with_unreadable(
-            await resolve_backups(ctx, store, request.name, request.backups), store
-        )
+        listing = await resolve_backups(ctx, store, request.name, request.backups)
+    backups = with_unreadable(listing, store)
     # If no backups were found, leave authorization to `commit`. A retry normally finds none,
     # because the first call deleted them. For a retry, `commit` returns the first call's outcome.
     # If the call is not a retry, `commit` authorizes it.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
+    if listing.backups and not request.data_lost:
+        await check_backup_deletion(ctx.node_ctx, store, listing.backups)
     memo = " ".join(backup.id for backup in backups).encode()
-    decision = Decision(
-        body=_audit_command("deleted", store, backups) if backups else None, memo=memo
-    )
+    action = "deleted (data_lost)" if request.data_lost else "deleted"
+    decision = Decision(body=_audit_command(action, store, backups) if backups else None, memo=memo)
     outcome = await ctx.commit(lambda state: decision)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
     freed = await delete_backups(

@@ -29,7 +29,7 @@ async def browse_vm_backup(
     ctx: CallContext, request: r.BrowseVmBackupRequest
 ) -> r.BrowseVmBackupReply:
     """Describe a file in a backup, and list its entries if the file is a directory."""
-    ctx, backup, warnings = await select_backup(ctx, request.store, request.name, request.backup)
+    ctx, backup, warnings, _ = await select_backup(ctx, request.store, request.name, request.backup)
     async with aclosing(_read(ctx, request, backup)) as messages:
         found, done = await anext(messages), await anext(messages, None)
     if not isinstance(found, Found) or not isinstance(done, Done):
@@ -57,7 +57,7 @@ async def read_vm_backup_file(
     For a directory, the content is an archive of the directory.
     """
     ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
-    ctx, backup, warnings = await select_backup(ctx, request.store, request.name, request.backup)
+    ctx, backup, warnings, _ = await select_backup(ctx, request.store, request.name, request.backup)
     action = f"read {request.disk}:{request.partition or ''}:{request.path}"
     await ctx.commit_preliminary(
         NoteVmBackups(

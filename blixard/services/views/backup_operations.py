@@ -39,11 +39,15 @@ def backup_operation_view(record: BackupOperationRecord) -> Operation:
     )
 
 
-def with_drill_result(state: ClusterState, backup: VmBackup) -> VmBackup:
-    """Return the backup with the result of its latest drill, if that result is retained."""
+def listed_backup(state: ClusterState, backup: VmBackup) -> VmBackup:
+    """Return the backup with the result of its latest drill, if that result is retained.
+
+    A good verdict is omitted, because playbooks compare a listed backup with the backup as taken.
+    """
     matching = (
         result
         for result in results_of(state, backup.uuid)
         if (result.store, result.backup) == (backup.store, backup.id)
     )
-    return replace(backup, drill=next(matching, UNSET))
+    verdict = UNSET if backup.verdict and backup.verdict.is_good else backup.verdict
+    return replace(backup, drill=next(matching, UNSET), verdict=verdict)

@@ -193,16 +193,16 @@ export const BACKUP_MAPPINGS = {
     };
   },
 
-  "VmService/DeleteVmBackups": ({ name, backups, store, node }) => {
+  "VmService/DeleteVmBackups": ({ name, backups, store, node, data_lost }) => {
     if (!name || isEmpty(backups)) throw new Error("The task and the command need the VM's name and the backups.");
     return {
       task: task("Delete backups of", name, "backup", {
         name,
         state: "absent",
         backup: backups,
-        ...nonEmpty({ store, node }),
+        ...nonEmpty({ store, node, data_lost }),
       }),
-      commands: [command("vm backup delete", [name, ...backups], nonEmpty({ store, node, yes: true }))],
+      commands: [command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, yes: true }))],
     };
   },
 

@@ -82,3 +82,17 @@ def test_commands_drill_detach_and_schedule(
     assert "drills" not in run("vm backup schedule set weekly --no-drills")
     assert "--drill-every" in run("vm backup schedule set weekly --drill-command true", 2)
     run("vm backup schedule delete weekly --yes")
+
+
+def test_a_restore_skips_a_failed_backup_but_a_drill_repeats_it(task: Task, backup_id: str) -> None:
+    task("backup_drill", name="web1")
+    (bad,) = task("backup", name="web1")["backups"]
+    for _ in range(2):
+        failed = task("backup_drill", name="web1", command=["false"], fails=True)
+        assert failed["drill"]["backup"] == bad["id"]
+    found = task("recovery_point_info", name="web1", store_timeout="5m")
+    assert (found["best"]["kind"], found["complete"]) == ("disks", True)
+    assert found["recovery_points"][-1]["verdict"] == "drill_failed"
+    restored = task("backup", name="web1", state="restored", new_name="best", check=True)
+    assert restored["selection"].startswith(f"backup {backup_id} is the newest good backup")
+    assert task("backup", state="absent", backup=[bad["id"]], data_lost=True)["changed"]

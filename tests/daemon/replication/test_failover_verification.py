@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.verification import VerificationState
 from blixard.replication import promotion
 from blixard.state.liveness import unreachable_since
@@ -64,3 +67,26 @@ async def test_setting_keeps_the_guest_off_corrupt_data(
     await lose_disk_and_damage_replica(pair, monkeypatch)
     assert "has corrupt data at byte 0" in await pair.run("vm recover web1", code=None)
     assert pair.first.state.vm("web1").recovering
+
+
+async def test_advised_restore_skips_a_backup_of_the_damaged_disk(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await lose_disk_and_damage_replica(pair, monkeypatch)
+    await pair.run("vm recover web1")
+    await pair.until(lambda state: bool(corrupt_disks(state.vm("web1"))))
+    assert "was taken from a damaged disk" in await pair.run("vm backup create web1")
+    good, bad = await pair.client.vm_backups("web1")
+    listed = await pair.run("vm recovery-points web1 --store-timeout 600")
+    assert re.search(f"{bad.id} .* source damaged", listed)
+    refusal = await pair.run(f"vm backup delete web1 {good.id} --yes", code=None)
+    assert "--data-lost" in refusal
+
+    await pair.run("vm stop web1")
+    output = await pair.run("vm backup restore web1 --replace --yes")
+    assert f"{bad.id} was taken from a damaged disk" in output
+    disk = pair.layout("node2").vm(good.uuid).disk
+    assert content.DiskContent(disk).read(0, 9) == b"important"
+    await pair.run("vm backup create web1")
+    verdicts = [backup.verdict or None for backup in await pair.client.vm_backups("web1")]
+    assert verdicts == [None, PointVerdict.SOURCE_DAMAGED, None]

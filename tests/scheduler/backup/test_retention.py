@@ -6,6 +6,9 @@ import random
 from datetime import UTC, datetime, tzinfo
 from zoneinfo import ZoneInfo
 
+import pytest
+
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.schedule import Retention
 from blixard.scheduler.backup.retention import BackupSummary, select_retained
 
@@ -81,3 +84,24 @@ def test_the_newest_always_stays_and_a_second_pruning_removes_nothing() -> None:
             )
             == found
         )
+
+
+@pytest.mark.parametrize("keep", [Retention(last=1), Retention(daily=1), Retention(monthly=1)])
+@pytest.mark.parametrize("verdict", [PointVerdict.DRILL_FAILED, PointVerdict.SOURCE_DAMAGED])
+def test_bad_backups_neither_displace_the_last_good_backup_nor_accumulate(
+    keep: Retention, verdict: PointVerdict
+) -> None:
+    is_drilled = verdict is PointVerdict.DRILL_FAILED
+    first = PointVerdict.DRILL_PASSED if is_drilled else PointVerdict.UNCHECKED
+    backups = [BackupSummary("good", HOUR, first)]
+    for at in range(2 * HOUR, 40 * DAY, 7 * HOUR):
+        # Retention runs before a backup's drill.
+        new = BackupSummary(str(at), at, PointVerdict.UNCHECKED if is_drilled else verdict)
+        kept = select_retained([*backups, new], keep, at, UTC, awaits_drill=is_drilled)
+        assert kept.keys() == {"good", new.id}
+        backups = [backups[0], new._replace(verdict=verdict)]
+
+
+def test_a_single_drill_does_not_keep_a_backup_forever() -> None:
+    backups = [BackupSummary("drilled", 1, PointVerdict.DRILL_PASSED), BackupSummary("new", 2)]
+    assert select_retained(backups, Retention(last=1), 2, UTC).keys() == {"new"}

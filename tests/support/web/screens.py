@@ -13,6 +13,7 @@ ROUTES = (
     "/vms/web-1/snapshots",
     "/vms/db-1/replication",
     "/vms/db-1/backups",
+    "/vms/db-1/recovery",
     "/vms/db-1/history",
     "/create-vm",
     "/deleted-vms",

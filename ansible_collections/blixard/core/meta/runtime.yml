@@ -38,6 +38,7 @@ action_groups:
     - blixard_pool_info
     - blixard_quota
     - blixard_quota_info
+    - blixard_recovery_point_info
     - blixard_security_group
     - blixard_security_group_info
     - blixard_support
@@ -131,6 +132,8 @@ plugin_routing:
       redirect: blixard.core.blixard_quota
     quota_info:
       redirect: blixard.core.blixard_quota_info
+    recovery_point_info:
+      redirect: blixard.core.blixard_recovery_point_info
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
@@ -240,6 +243,8 @@ plugin_routing:
       redirect: blixard.core.blixard_quota
     quota_info:
       redirect: blixard.core.blixard_quota_info
+    recovery_point_info:
+      redirect: blixard.core.blixard_recovery_point_info
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:

@@ -9,7 +9,7 @@
   gather_facts: false
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
-    restore_backup: "" # the backup ID; the default is the newest backup
+    restore_backup: "" # the backup ID; the default is the newest good backup
     restore_store: "" # required if there are several stores
     restore_node: "" # the node that opens the store, if the nodes do not share it
     restore_new_name: ""
@@ -52,10 +52,11 @@
     - name: Prepare the in-place restore
       when: restore_replace | bool and there.vms | length > 0
       block:
-        - name: Fail if the backups belong to another VM or cluster
+        - name: Fail if the backups are bad, or belong to another VM or cluster
           ansible.builtin.fail:
             msg: >-
-              This cluster has no backup of the VM that is now called {{ chosen_vm }}. To use one of
+              This cluster has no backup of the VM that is now called {{ chosen_vm }}, or only bad backups.
+              To use one of
               {{ found.backups[-5:] | map(attribute='id') | join(', ') }}, set restore_backup.
           when: not restored_id
 

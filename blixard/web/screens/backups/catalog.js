@@ -17,6 +17,7 @@ import {
   Time,
   VmLink,
 } from "../../components/index.js";
+import { BadVerdict } from "../vm/recovery-points.js";
 import { bytes, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
@@ -40,7 +41,7 @@ const COLUMNS = [
     id: "vm",
     label: "VM",
     cell: (backup) => html`<${VmName} backup=${backup} />
-      ${backup.damage && html`<div class="small text-danger">Damaged: ${backup.damage}</div>`}`,
+      <${BadVerdict} backup=${backup} />`,
   },
   { id: "taken", label: "Taken", cell: (backup) => html`<${Time} ms=${backup.created_at_ms} />` },
   { id: "tenant", label: "Tenant", wide: true, cell: (backup) => backup.tenant },

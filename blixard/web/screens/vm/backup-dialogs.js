@@ -235,6 +235,7 @@ export function VerifyBackupDialog({ backup: { id, name, store, size_bytes, crea
 
 /** @param {BackupDialogProps} props */
 export function DeleteBackupDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
+  const [dataLost, setDataLost] = useState(false);
   const others = useCall("VmService/ListVmBackups", { name, store }).data?.backups.filter((each) => each.id !== id);
   const remaining =
     others &&
@@ -248,10 +249,12 @@ export function DeleteBackupDialog({ backup: { id, name, store, created_at_ms },
       confirm="Delete"
       danger
       method="VmService/DeleteVmBackups"
-      request=${{ name, backups: [id], store }}
+      request=${{ name, backups: [id], store, ...(dataLost && { data_lost: true }) }}
       summary="The backup is permanently deleted from the store ${store}. ${remaining ?? ""}"
       success=${(/** @type {ReplyOf<"VmService/DeleteVmBackups">} */ reply) => `Deleted the backup, which freed ${bytes(reply.freed_bytes)}`}
       onClose=${onClose}
-    />
+    >
+      <${Checkbox} label="Even if it is the best reachable copy of the VM" name="data_lost" value=${dataLost} onChange=${setDataLost} />
+    <//>
   `;
 }

@@ -28,6 +28,7 @@ import {
   VerifyBackupDialog,
 } from "./backup-dialogs.js";
 import { BackupFilesDialog } from "./backup-files.js";
+import { BadVerdict } from "./recovery-points.js";
 
 /** @import { TabProps } from "./vm.js" */
 /** @typedef {Schema<"VmBackup">} Backup */
@@ -68,10 +69,10 @@ function columnsFor({ vm, allows }) {
     return html`<${Menu} label="Actions for the backup ${backup.id}" icon="more" iconOnly small kind="quiet" items=${items} />`;
   };
   /** @param {Backup} backup */
-  const taken = ({ created_at_ms, uuid, damage }) => html`
-    <span class="nowrap">${dateTime(created_at_ms)}</span>${" "}
-    ${uuid !== vm.uuid && html`<${Badge}>An earlier VM with this name<//>`}
-    ${damage && html`<div class="text-danger small vm-text">Damaged: ${damage}</div>`}
+  const taken = (backup) => html`
+    <span class="nowrap">${dateTime(backup.created_at_ms)}</span>${" "}
+    ${backup.uuid !== vm.uuid && html`<${Badge}>An earlier VM with this name<//>`}
+    <${BadVerdict} backup=${backup} />
   `;
   return [
     { id: "taken", label: "Taken", sort: (backup) => backup.created_at_ms, cell: taken },

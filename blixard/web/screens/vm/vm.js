@@ -25,6 +25,7 @@ import { ConsoleFrame } from "./console-frame.js";
 import { diagnose } from "./diagnosis.js";
 import { History } from "./history.js";
 import { Overview } from "./overview.js";
+import { RecoveryPoints } from "./recovery-points.js";
 import { Replication } from "./replication.js";
 import { Snapshots } from "./snapshots.js";
 
@@ -61,6 +62,7 @@ const TABS = [
   { id: "snapshots", label: "Snapshots", view: Snapshots },
   { id: "replication", label: "Replication", view: Replication },
   { id: "backups", label: "Backups", view: Backups },
+  { id: "recovery", label: "Recovery points", view: RecoveryPoints, needs: "VmService/ListRecoveryPoints" },
   { id: "history", label: "History", view: History },
 ];
 

@@ -66,6 +66,7 @@ BACKUP = _spec(
     ],
 )
 BACKUP_DRILL = _spec("blixard_backup_drill")
+RECOVERY_POINT_INFO = _spec("blixard_recovery_point_info")
 BACKUP_INFO = _spec("blixard_backup_info")
 BACKUP_SCHEDULE = _spec("blixard_backup_schedule")
 BMC = _spec("blixard_bmc", no_log={"password": True}, required_if=[("state", "present", ("address", "username"))])

@@ -26,7 +26,7 @@ CLOCK_SKEW_MS = 300_000
 
 _OPTIONS_BY_STATE = {
     "present": ("name", "labels", "all", "max_age", "full", "detach"),
-    "absent": ("name", "backup", "node"),
+    "absent": ("name", "backup", "node", "data_lost"),
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
@@ -269,6 +269,8 @@ def _delete(client: Client, params: dict, check_mode: bool) -> dict:
     gone, freed, warnings = [backup["id"] for backup in found], 0, []
     if params["backup"] and not check_mode:  # also deletes backups that are too damaged to be listed
         request["backups"] = params["backup"]
+        if params["data_lost"]:  # older daemons refuse the field, even if it is false
+            request["data_lost"] = True
         reply = client.call("VmService/DeleteVmBackups", request, IDLE_TIMEOUT_SECONDS)
         gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
     done = "would be deleted" if check_mode else f"deleted, {binary_size(freed)} freed"
@@ -347,6 +349,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         "changed": True,
         "vm": last["vm"],
         "restored": last["backup"],
+        "selection": last.get("selection", ""),
         "diff": diff(
             f"vm {name}",
             old and {"disks": "current", "labels": old["spec"]["labels"]},

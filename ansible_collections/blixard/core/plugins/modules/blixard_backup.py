@@ -53,9 +53,16 @@ options:
     type: bool
     default: false
   backup:
-    description: Backup IDs. A restore accepts one ID and uses the newest backup by default.
+    description: Backup IDs. A restore accepts one ID and uses the newest good backup by default.
     type: list
     elements: str
+  data_lost:
+    description: >-
+      With O(state=absent), delete a backup even if it is the best reachable copy of an existing VM.
+      Check mode does not predict whether the deletion needs this option.
+    type: bool
+    default: false
+    version_added: "0.17.0"
   new_name:
     description: Name of the restored VM. The default is O(name).
     type: str
@@ -288,6 +295,11 @@ restored:
   description: ID of the restored backup.
   type: str
   returned: when a VM, a disk or a file was restored
+selection:
+  description: Why the restored backup was chosen. Empty if O(backup) is given.
+  type: str
+  returned: when a VM was restored without O(detach)
+  version_added: "0.17.0"
 dest:
   description: Path of the restored file.
   type: str

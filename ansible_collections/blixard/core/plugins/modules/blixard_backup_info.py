@@ -28,7 +28,7 @@ options:
     description: Only the backups and the schedules of this tenant.
     type: str
   backup:
-    description: ID of the backup whose files are listed. The default is the newest backup of O(name).
+    description: ID of the backup whose files are listed. The default is the newest good backup of O(name).
     type: str
     version_added: "0.13.0"
   disk:
@@ -80,15 +80,16 @@ backups:
   description:
     - The backups, oldest first, with the keys of RV(blixard.core.blixard_backup#module:backups).
     - A backup that is known to be damaged also has C(damage), which says why it cannot be restored.
+    - A bad backup also has C(verdict). See M(blixard.core.blixard_recovery_point_info).
     - A backup that was drilled also has C(drill), with the keys of RV(blixard.core.blixard_backup_drill#module:drill).
   type: list
   elements: dict
   returned: when listed in O(include)
 default_backup:
   description:
-    - ID of the newest backup that this cluster took of the VM O(name). An in-place restore uses
+    - ID of the newest good backup that this cluster took of the VM O(name). An in-place restore uses
       this backup by default.
-    - Empty without O(name), and if only backups of other VMs or clusters match the name.
+    - Empty without O(name), and if only bad backups or backups of other VMs or clusters match the name.
   type: str
   returned: when O(include) contains V(backups)
 stores:
