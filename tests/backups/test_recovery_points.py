@@ -9,12 +9,12 @@ import pytest
 
 from blixard.backups.keys import create_key
 from blixard.hypervisor.fake import content
+from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import Code, Reason
 from blixard.model.recovery_point import PointKind, PointVerdict
 from blixard.model.schedule import Retention
 from blixard.model.vm import DesiredState, WaitCondition
-from tests.backups.test_drills import drill
 from tests.services.backup.test_schedules import (
     audit_lines,
     prune,
@@ -47,9 +47,15 @@ def key(tmp_path: Path) -> Path:
     return tmp_path / "key"
 
 
+async def drill(node: InProcessNode, command: str) -> None:
+    request = r.DrillVmBackupRequest("web1", command=(command,))
+    operation = (await node.call("VmService/DrillVmBackup", request)).operation
+    await node.until(lambda: node.state.backup_operations[operation.id].ended)
+
+
 async def drilled_backup(node: InProcessNode, command: str) -> str:
     backup = await back_up(node)
-    await drill(client_of(node), command=[command])
+    await drill(node, command)
     return backup.id
 
 
@@ -75,7 +81,7 @@ async def test_verdicts_survive_the_cluster(node: InProcessNode, other: InProces
     assert await ranked(node) == [(PointKind.DISKS, PointVerdict.UNCHECKED), *backups]
     assert await ranked(other) == backups
     assert (await restore(other, dry_run=True)).backup == verified
-    await drill(client_of(node), command=["true"])
+    await drill(node, "true")
     assert (await ranked(other))[0] == (failed, PointVerdict.DRILL_PASSED)
     await client_of(node).delete_vm_backups([passed, verified, failed])
     assert not store_files(store_path(node), "findings")
@@ -109,9 +115,9 @@ async def test_retention_keeps_the_drilled_backup_even_at_the_quota(
     taken = []
     for number, command in enumerate(["true", "false", "false", "false"], 1):
         taken += await run_hourly(node, range(number, number + 1))
-        await drill(client_of(node), command=[command])
+        await drill(node, command)
     assert await prune(node) == {taken[0]: "last passed drill", taken[2]: "last", taken[3]: "last"}
-    await drill(client_of(node), command=["true"])
+    await drill(node, "true")
     await prune(node)
     assert await stored_backups(node) == taken[2:]
 

@@ -29,7 +29,6 @@ from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.security import secretbox
-from blixard.services.backup.fencing import Fence, fence_for_restore
 from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.operations import (
     RestoreSteps,
@@ -46,6 +45,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm, policy_labels
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.register import created_vm
+from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
 
 

@@ -23,9 +23,9 @@ from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.services.backup.access import check_may_act_for
-from blixard.services.backup.fencing import Fence
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
+from blixard.services.replication.fencing import Fence
 from blixard.services.validation import images as image_checks
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState

@@ -12,9 +12,9 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import RECOVERY_POINTS_LEVEL
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
-from blixard.services.backup.fencing import is_reachable
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
+from blixard.services.replication.fencing import is_reachable
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 

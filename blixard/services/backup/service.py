@@ -42,10 +42,10 @@ from blixard.services.backup.access import (
     with_unreadable,
 )
 from blixard.services.backup.operations import check_detach, progress_items
-from blixard.services.backup.recovery_points import check_backup_deletion
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
+from blixard.services.replication.recovery_points import check_backup_deletion
 from blixard.services.views.backup_operations import listed_backup
 from blixard.state.cluster import ClusterState
 from blixard.state.notifications import backup_failed

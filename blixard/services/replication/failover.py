@@ -24,9 +24,9 @@ from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.faults import vm_fault
 from blixard.scheduler.ha.remedies import can_hand_over, migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
-from blixard.services.backup.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
+from blixard.services.replication.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.replication.handover import hand_over
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.views import records as views

@@ -14,7 +14,7 @@ from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.backup import restores
 from blixard.services.authz.actions import command_actions
-from blixard.services.backup.fencing import Fence
+from blixard.services.replication.fencing import Fence
 from blixard.state.cluster import ClusterState
 from tests.state.migration.test_operations import (
     TO_TARGET,

@@ -1,6 +1,6 @@
 """Lists the recovery points that the state records: a VM's disks, replicas and old disks.
 
-Backups are not in the state. `blixard.services.backup.recovery_points` adds them.
+Backups are not in the state. `blixard.services.replication.recovery_points` adds them.
 """
 
 from __future__ import annotations
