@@ -39,6 +39,7 @@ MODULES = {
         'max_age': {'type': 'str'},
         'full': {'type': 'bool', 'default': False},
         'backup': {'type': 'list', 'elements': 'str'},
+        'data_lost': {'type': 'bool', 'default': False},
         'new_name': {'type': 'str'},
         'replace': {'type': 'bool', 'default': False},
         'host_is_off': {'type': 'bool', 'default': False},
@@ -369,6 +370,11 @@ MODULES = {
         'backup_size': {'type': 'str'},
     },
     'blixard_quota_info': {'tenant': {'type': 'str'}},
+    'blixard_recovery_point_info': {
+        'name': {'type': 'str', 'required': True},
+        'node': {'type': 'str'},
+        'store_timeout': {'type': 'str'},
+    },
     'blixard_security_group': {
         'name': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent']},
