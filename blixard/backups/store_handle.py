@@ -30,7 +30,7 @@ from blixard.backups.directory import StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
-from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.path import ReadOnlyError, StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
 from blixard.model.errors import BlixardError, Code, Reason
 
@@ -302,6 +302,9 @@ def _file_system_error(name: str, path: StorePath, error: OSError) -> BlixardErr
     if isinstance(error, DisconnectedError):
         message = f"the IO process of backup store {name} exited during this job: try again"
         return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
+    if isinstance(error, ReadOnlyError):
+        message = f"backup store {name} is read-only, because this cluster is a recovery rehearsal"
+        return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
     if error.errno in {errno.ENOSPC, errno.EDQUOT}:
         message = f"backup store {name} ({path}) is full: delete backups, or add space"
         return BlixardError(Code.RESOURCE_EXHAUSTED, message, field="store")

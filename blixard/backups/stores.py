@@ -48,6 +48,7 @@ class BackupStores:
         user-data in backups that those clusters made.
     :param on_failure: called on an unexpected exception in a background task.
     :param node: the node's name, for error messages.
+    :param is_read_only: returns whether every write to a store or a bucket must be refused.
     """
 
     def __init__(
@@ -61,7 +62,9 @@ class BackupStores:
         old_keys: Sequence[Path] = (),
         node: str = "",
         buckets: Mapping[str, Path] | None = None,
+        is_read_only: Callable[[], bool] = lambda: False,
     ) -> None:
+        self.is_read_only = is_read_only
         self.buckets = buckets or {}
         self.paths, self.keys, self.old_keys = paths, keys, old_keys
         self._indexes, self._owner, self._node = indexes, owner, node
@@ -134,7 +137,7 @@ class BackupStores:
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
-        root = StorePath(path, Connection(local_end))
+        root = StorePath(path, Connection(local_end, is_read_only=self.is_read_only()))
         store = (OpenBucket if name in self.buckets else OpenStore)(
             name,
             root,
@@ -180,7 +183,7 @@ class BackupStores:
                 free = await handle.run(lambda store: store.directory.free_bytes() or 0)
                 health = await handle.run(lambda store: read_health(store.directory))
                 self.health[name] = health
-                if name in self.paths:
+                if name in self.paths and not self.is_read_only():
                     await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         except BlixardError as error:
             # A status is always shown together with its node.

@@ -245,6 +245,15 @@ _HA = _group(
     """,
     *_commands("ha.commands", "status plan arm disarm"),
 )
+_RECOVERY = _group(
+    "recovery",
+    """Finish a recovery after a state restore.
+
+    After 'blixardd --restore', backup schedules, off-site copies, pruning and cleanup are paused
+    until you resume them. See docs/operations/disaster-recovery.md.
+    """,
+    *_commands("cluster.recovery", "status pause resume"),
+)
 _CLUSTER = Group(
     "cluster",
     "Manage membership, quorum and cluster-wide settings.",
@@ -265,6 +274,7 @@ _CLUSTER = Group(
         "High availability": (_HA,),
         "Disaster recovery": (
             *_commands("cluster.members", "backup locate"),
+            _RECOVERY,
             *_commands("vm.deleted", "retention"),
         ),
     },

@@ -30,6 +30,7 @@ from blixard.client.calls.notifications import NotificationCalls
 from blixard.client.calls.offsite import OffsiteCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.pools import PoolCalls
+from blixard.client.calls.restore_pause import RestorePauseCalls
 from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.security_groups import SecurityGroupCalls
 from blixard.client.calls.sessions import SessionCalls
@@ -54,6 +55,7 @@ class AsyncClient(
     VmBackupCalls,
     OperationCalls,
     DeletedVmCalls,
+    RestorePauseCalls,
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,

@@ -137,6 +137,8 @@ class Client:
     delete_vm = _blocking(AsyncClient.delete_vm)
     vm_retention = _blocking(AsyncClient.vm_retention)
     set_vm_retention = _blocking(AsyncClient.set_vm_retention)
+    restore_pause = _blocking(AsyncClient.restore_pause)
+    set_restore_pause = _blocking(AsyncClient.set_restore_pause)
     deleted_vms = _blocking(AsyncClient.deleted_vms)
     undelete_vm = _blocking(AsyncClient.undelete_vm)
     purge_deleted_vm = _blocking(AsyncClient.purge_deleted_vm)

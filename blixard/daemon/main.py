@@ -39,7 +39,7 @@ EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restar
 def main() -> None:
     """Run until SIGTERM or SIGINT. Exit codes: 0 stopped, 1 failed, 78 bad configuration."""
     strict_paths.install()
-    arguments = build_parser().parse_args()
+    arguments = _parse_arguments()
     try:
         loaded = _load_settings(arguments)
     except BlixardError as error:
@@ -57,7 +57,15 @@ def main() -> None:
     if arguments.recover or arguments.restore:
         from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
 
-        sys.exit(run_recovery(loaded.settings, arguments.restore, yes=arguments.yes))
+        sys.exit(
+            run_recovery(
+                loaded.settings,
+                arguments.restore,
+                yes=arguments.yes,
+                keys=arguments.keys,
+                rehearsal=arguments.rehearsal,
+            )
+        )
     with asyncio.Runner(
         loop_factory=_event_loop_factory(loaded.settings.node.event_loop)
     ) as runner:
@@ -67,6 +75,17 @@ def main() -> None:
         # Restart with exec, which keeps the process ID, so that the service manager sees no exit.
         os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - re-executes the same command
     sys.exit(code)
+
+
+def _parse_arguments() -> argparse.Namespace:
+    parser = build_parser()
+    arguments = parser.parse_args()
+    if (arguments.keys or arguments.rehearsal) and not arguments.restore:
+        parser.error("--keys and --rehearsal require --restore")
+    if arguments.rehearsal and not arguments.keys:
+        # With a node's whole pki directory, this host would displace that node on its relays.
+        parser.error("--rehearsal requires --keys")
+    return arguments
 
 
 def _print_peer_id(data_dir: Path) -> int:
@@ -142,6 +161,20 @@ def build_parser() -> argparse.ArgumentParser:
         help=(
             "recover from the loss of all nodes: force a new cluster from a file written by "
             "blixard cluster backup, and exit"
+        ),
+    )
+    parser.add_argument(
+        "--keys",
+        type=Path,
+        metavar="DIRECTORY",
+        help="with --restore: install the cluster's keys from a copy of a voter's pki directory",
+    )
+    parser.add_argument(
+        "--rehearsal",
+        action="store_true",
+        help=(
+            "with --restore: create an isolated copy of a cluster that still runs, with read-only "
+            "backup stores and without pools, BMCs, notifications or guest network links"
         ),
     )
     parser.add_argument(

@@ -150,7 +150,7 @@ class NodeRuntime:
             confirm=partial(nodes_with_intact_replica, peers.call_peer),
         )
         image_replicas = ImageReplicas(replica_ports)
-        backups = make_backup_stores(settings, lambda: node.state.cluster_id, on_failure)
+        backups = make_backup_stores(settings, state, on_failure)
         self._cleanup.push_async_callback(backups.close)
         usage_ports = UsagePorts(
             node=name,

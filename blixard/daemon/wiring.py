@@ -27,6 +27,7 @@ from blixard.daemon.joining.staging import initial_members
 from blixard.daemon.joining.startup import join_at_startup
 from blixard.daemon.listeners import Listeners
 from blixard.daemon.node import STOPPING, Node
+from blixard.daemon.pause_request import pause_if_requested
 from blixard.daemon.peers.certificate import renew_via_voter
 from blixard.daemon.peers.certificate_renewal import CertificateRenewer
 from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
@@ -105,6 +106,7 @@ class Daemon:
         credentials = await in_thread(self._load_credentials)
         peers = await self._open_network_listeners(credentials)
         await node.wait_for_state()
+        await pause_if_requested(node, self._stop_first)
         is_witness = await in_thread(self._runs_as_witness)
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
         if not is_witness:
@@ -207,7 +209,8 @@ class Daemon:
         if self.settings.consensus.engine != "etcd":
             task = spawn(self.cluster_switch.watch_role(), name="role", on_failure=on_failure)
             self._stop_first.callback(task.cancel)
-        if self.settings.transport.http.announce:
+        # A rehearsal has the ID and the CA of the original site, whose clients would trust it.
+        if self.settings.transport.http.announce and not self._node.state.is_rehearsal:
             from blixard.daemon.host.mdns import announce, log_failure  # noqa: PLC0415 - rarely used
 
             work = announce(self._node.identity, self._listeners.addresses["https"])

@@ -25,6 +25,7 @@ class ProblemKind(StrEnum):
     NODE_UNREACHABLE = "node_unreachable"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"
+    RESTORE_PAUSE = "restore_pause"
     RELAY_UNREACHABLE = "relay_unreachable"
     QUORUM_AT_RISK = "quorum_at_risk"
     QUORUM_DEPENDS_ON_RELAY = "quorum_depends_on_relay"

@@ -203,6 +203,11 @@ class ClusterMetrics(Collector):
             "those nodes.",
             registry=registry,
         )
+        self.restore_paused = Gauge(
+            "blixard_cluster_restore_paused",
+            "1 while backups and cleanup are paused after a state restore.",
+            registry=registry,
+        )
         self.deleted_vms = Gauge(
             "blixard_cluster_deleted_vms",
             "Deleted VMs whose files the cluster still has.",

@@ -43,6 +43,7 @@ from blixard.model.replicated.records import (
     TokenRecord,
     VmRecord,
 )
+from blixard.model.restore_pause import RestorePause
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
@@ -168,6 +169,12 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     health: HashTrieMap[str, NodeHealth] = HashTrieMap()
     deleted_vms: HashTrieMap[str, DeletedVmRecord] = HashTrieMap()
     vm_retention_seconds: int = 0
+    restore_pause: RestorePause | None = None
+
+    @property
+    def is_rehearsal(self) -> bool:
+        """Whether this cluster was restored to rehearse the recovery of a site that still runs."""
+        return self.restore_pause is not None and self.restore_pause.rehearsal
 
     @property
     def platform(self) -> Platform | None:

@@ -49,6 +49,7 @@ from blixard.model.replicated.stored_spec import (
     stored_placement_rules,
     stored_rules,
 )
+from blixard.model.restore_pause import RestorePause
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
@@ -116,6 +117,7 @@ class Snapshot(Value, frozen=True):
     notifications: Notifications | UnsetType = UNSET
     offsite_copies: list[OffsiteCopyRecord] | UnsetType = UNSET
     balancing: BalancingRecord | UnsetType = UNSET
+    restore_pause: RestorePause | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -205,6 +207,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             ]
             or UNSET,
             vm_retention_seconds=state.vm_retention_seconds or UNSET,
+            restore_pause=state.restore_pause or UNSET,
         )
     )
 
@@ -312,6 +315,7 @@ def decode(data: bytes) -> ClusterState:
         health=HashTrieMap(snapshot.health or {}),
         deleted_vms=HashTrieMap({record.vm.uuid: record for record in snapshot.deleted_vms or ()}),
         vm_retention_seconds=snapshot.vm_retention_seconds or 0,
+        restore_pause=snapshot.restore_pause or None,
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

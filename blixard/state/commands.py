@@ -31,6 +31,7 @@ from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLive
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
+from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, SetRestorePause
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
 from blixard.state import (
@@ -53,7 +54,7 @@ from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.network import records as networks
 from blixard.state.network import security_groups
-from blixard.state.nodes import clock_skew, enrolments, health, members, nodes
+from blixard.state.nodes import clock_skew, enrolments, health, members, nodes, restore_pause
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
@@ -111,6 +112,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.RemoveVm: CommandSpec(
         vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    SetRestorePause: CommandSpec(
+        restore_pause.set_pause,
+        "cluster/recovery",
+        restore_pause.audit_fields,
+        level=RESTORE_PAUSE_LEVEL,
     ),
     deleted_vms.SetVmRetention: CommandSpec(
         retention.set_retention,

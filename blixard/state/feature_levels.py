@@ -61,6 +61,11 @@ def activate(
             f"{', '.join(sorted(behind)) or 'this node'}: install a newer version there",
             field="level",
         )
-    if state.level < c.PLACEMENT_LEVEL <= body.level:
+    return with_level(state, body.level), str(body.level)
+
+
+def with_level(state: ClusterState, level: int) -> ClusterState:
+    """Return the state in which at least `level` is active."""
+    if state.level < c.PLACEMENT_LEVEL <= level:
         state = replace(state, placement_rules=capacity.initial_rules(state))
-    return replace(state, level=body.level), str(body.level)
+    return replace(state, level=max(state.level, level))

@@ -319,6 +319,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.PurgeDeletedVmRequest(name="deleted2"),
         r.PurgeDeletedVmRequest(name="x"),
     ),
+    "ClusterService/SetRestorePause": (
+        r.SetRestorePauseRequest(),
+        r.SetRestorePauseRequest(resume=True),
+    ),
     "ClusterService/SetVmRetention": (
         r.SetVmRetentionRequest(seconds=60),
         r.SetVmRetentionRequest(),

@@ -68,6 +68,7 @@ TABLES = {
     "tokens": Table("tokens", None, "blixard.services.access.delegation"),
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
     "drills": Table("drills", None, "blixard.services.backup.access"),
+    "restore_pause": Table("schedules"),
     "offsite_copies": Table("offsite_copies"),
     **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
     **{name: Table(name) for name in ("members", "enrolments", "policies", "bmcs")},

@@ -7,6 +7,7 @@ store's mount. The operations raise the OSError that the system call raised in t
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import stat
@@ -20,12 +21,33 @@ from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import BucketError, Operation, Reply, Request
 
+_READS = frozenset(
+    {
+        Operation.LIST,
+        Operation.LSTAT,
+        Operation.SIZES,
+        Operation.FREE_BYTES,
+        Operation.OPEN,
+        Operation.READ,
+        Operation.CLOSE,
+        Operation.URL,
+        Operation.LOCKS,
+    }
+)
+
+
+class ReadOnlyError(OSError):
+    """A write was refused, because the cluster must not change the store."""
+
 
 class Connection:
-    """A socket to the IO process, for one thread."""
+    """A socket to the IO process, for one thread.
 
-    def __init__(self, stream: socket.socket) -> None:
-        self._stream = stream
+    :param is_read_only: whether to refuse every operation that could change the store.
+    """
+
+    def __init__(self, stream: socket.socket, *, is_read_only: bool = False) -> None:
+        self._stream, self._is_read_only = stream, is_read_only
         self.on_progress: Callable[[], None] = lambda: None
         """Called while a long operation makes progress. May raise to end the connection."""
 
@@ -33,6 +55,8 @@ class Connection:
         self, request: Request, payload: Sequence[bytes | bytearray] = ()
     ) -> tuple[Reply, list[bytes]]:
         """Send a request; return the reply and the data of each range that was read."""
+        if self._is_read_only and request.operation not in _READS:
+            raise ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
         protocol.send(self._stream, request, payload)
         reply, payload_bytes = protocol.receive(self._stream, Reply)
         while reply.is_pending:

@@ -17,18 +17,21 @@ from blixard.state.cluster import ClusterState
 
 
 def make_backup_stores(
-    settings: Settings, cluster_id: Callable[[], str], on_failure: Callable[[BaseException], None]
+    settings: Settings,
+    state: Callable[[], ClusterState],
+    on_failure: Callable[[BaseException], None],
 ) -> BackupStores:
     """Build the store objects without any I/O, so that a hung mount cannot block startup."""
     return BackupStores(
         {name: Path(path) for name, path in settings.backup.stores.items()},
         buckets={name: Path(path) for name, path in settings.backup.buckets.items()},
         indexes=Path(settings.node.data_dir) / "backup-indexes",
-        owner=lambda: f"{cluster_id()}.{settings.node.name}",
+        owner=lambda: f"{state().cluster_id}.{settings.node.name}",
         on_failure=on_failure,
         keys={name: Path(path) for name, path in settings.backup.keys.items()},
         node=settings.node.name,
         old_keys=[Path(path) for path in settings.backup.old_keys],
+        is_read_only=lambda: state().is_rehearsal,
     )
 
 
@@ -55,6 +58,7 @@ def start_scrubs(
             on_failure=on_failure,
         )
         for name in stores.paths
+        if not stores.is_read_only()
     ]
 
 

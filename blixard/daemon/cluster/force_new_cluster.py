@@ -39,6 +39,7 @@ from blixard.state.apply import UnknownLevel
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import force_new_cluster
 from blixard.state.nodes.state_backup import HEADER, unpack
+from blixard.state.nodes.state_restore import restored
 
 MIB = 1024**2
 
@@ -138,13 +139,13 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
         store.close()
 
 
-def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> PreparedRecovery:
-    """Prepare recovery from a state backup, after the loss of all nodes.
+def read_state_backup(file: Path) -> ClusterState:
+    """Return the state in a state backup.
 
     :raises BlixardError: INVALID_ARGUMENT if the file is not a usable backup.
     """
     try:
-        state = unpack(_read_backup(file))
+        return unpack(_read_backup(file))
     except OSError as error:
         raise invalid("--restore", f"cannot read {file}: {error.strerror}") from error
     except ValueError as error:
@@ -155,9 +156,23 @@ def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> Prepared
             "more memory"
         )
         raise invalid("--restore", f"{file} cannot be restored: {why}") from None
+
+
+def prepare_from_backup(
+    settings: Settings, file: Path, now_ms: int, *, rehearsal: bool = False
+) -> PreparedRecovery:
+    """Prepare recovery from a state backup, after the loss of all nodes.
+
+    :raises BlixardError: INVALID_ARGUMENT if the file is not a usable backup, or if a rehearsal
+        would replace the log of one of the cluster's own nodes.
+    """
+    state = restored(read_state_backup(file), rehearsal=rehearsal)
     data_dir, name = Path(settings.node.data_dir), settings.node.name
     stored_identity = read_identity(data_dir / "raft")
     last_entry, identity = SnapshotMeta(), None if stored_identity is None else stored_identity[0]
+    if state.is_rehearsal and identity is not None and identity.cluster_id == state.cluster_id:
+        why = f"this host is a node of cluster {state.cluster_id}: use a newly installed host"
+        raise invalid("--rehearsal", why)
     if identity is not None:
         # Opening the log takes its lock, which also proves that no daemon is running.
         store = RaftStore.open(data_dir / "raft")
@@ -170,7 +185,6 @@ def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> Prepared
         )
         identity = Identity(cluster_id=state.cluster_id, node_id=member_id, incarnation=0)
     audit_log = _open_audit_log(settings)
-    state = force_new_cluster.revoke_all_tokens(state)
     return _prepare(
         settings, audit_log, "restore", identity, now_ms=now_ms, last_entry=last_entry, state=state
     )

@@ -14,6 +14,7 @@ from blixard.daemon.cluster.force_new_cluster import (
     prepare_from_backup,
     prepare_from_log,
 )
+from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys
 from blixard.daemon.cluster.witness import joined_as_witness
 from blixard.model.errors import BlixardError
 
@@ -24,12 +25,25 @@ _WARNING = (
     "entry.\n{others}Stop all surviving nodes now. Afterwards they join again under their old "
     "names and get their\nVMs back: see docs/operations/disaster-recovery.md."
 )
-_TOKENS_WARNING = (
-    "\nAll API tokens will be revoked, because the backup does not include later revocations."
+_RESTORE_WARNING = (
+    "\nAll API tokens will be revoked, because the backup does not include later revocations.\n"
+    "Backup schedules, off-site copies, pruning and cleanup will be paused until you run\n"
+    "'blixard cluster recovery resume'."
+)
+_REHEARSAL_WARNING = (
+    "{name} will become the only node of an isolated copy of cluster {cluster}.\nThe original "
+    "cluster can keep running. The copy can never be used for production."
 )
 
 
-def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:
+def run_recovery(
+    settings: Settings,
+    backup: Path | None,
+    *,
+    yes: bool,
+    keys: Path | None = None,
+    rehearsal: bool = False,
+) -> int:
     """Prepare the recovery, ask for confirmation, apply it, and return the exit code."""
     if settings.consensus.engine == "etcd":
         _print_stderr(
@@ -50,11 +64,14 @@ def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:
         if backup is None:
             recovery = prepare_from_log(settings, now_ms)
         else:
-            recovery = prepare_from_backup(settings, backup, now_ms)
-        _print_stderr(recovery_warning(recovery) + ("" if backup is None else _TOKENS_WARNING))
+            recovery = prepare_from_backup(settings, backup, now_ms, rehearsal=rehearsal)
+        saved_keys = None if keys is None else read_saved_keys(keys, recovery.state)
+        _print_stderr(recovery_warning(recovery) if backup is None else _restore_warning(recovery))
         if not yes and not _confirm():
             _print_stderr("nothing was changed")
             return 1
+        if saved_keys is not None:
+            install_keys(data_dir, saved_keys, now_ms)
         old_log = recovery.replace_log(now_ms)
     except (BlixardError, OSError) as error:
         _print_stderr(f"blixardd: error: {error}")
@@ -77,6 +94,12 @@ def recovery_warning(recovery: PreparedRecovery) -> str:
         newest=newest.strftime("%Y-%m-%d %H:%M:%S UTC"),
         others=f"These nodes will no longer be members: {dropped}.\n" if dropped else "",
     )
+
+
+def _restore_warning(recovery: PreparedRecovery) -> str:
+    if recovery.state.is_rehearsal:
+        return _REHEARSAL_WARNING.format(name=recovery.node, cluster=recovery.identity.cluster_id)
+    return recovery_warning(recovery) + _RESTORE_WARNING
 
 
 def _confirm() -> bool:

@@ -75,6 +75,7 @@ from blixard.model.replicated.stored_spec import (
     stored_rules,
     stored_spec,
 )
+from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -824,6 +825,7 @@ Body = (
     | ChangeVm
     | DeleteVm
     | RemoveVm
+    | SetRestorePause
     | deleted_vms.SetVmRetention
     | deleted_vms.RetainVm
     | deleted_vms.UndeleteVm

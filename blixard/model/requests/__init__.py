@@ -30,6 +30,7 @@ from blixard.model.requests.playbook import *
 from blixard.model.requests.pool import *
 from blixard.model.requests.problem import *
 from blixard.model.requests.recovery_point import *
+from blixard.model.requests.restore_pause import *
 from blixard.model.requests.schedule import *
 from blixard.model.requests.security_group import *
 from blixard.model.requests.session import *

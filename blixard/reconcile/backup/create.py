@@ -168,7 +168,7 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
             retired_packs = await handle.run(lambda opened: marks.retired_packs(opened.directory))
         # Pruning marks unused pack files as retired, but deletes them only after the backups that
         # were running at that time have ended. This backup may be one of those, so prune again.
-        if retired_packs:
+        if retired_packs and not ports.state().restore_pause:
             await stores.prune(store, tries=1)
     except BlixardError as error:
         _log.warning(

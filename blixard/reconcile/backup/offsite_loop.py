@@ -52,7 +52,9 @@ class OffsiteLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        async for _ in self._ports.watch(lambda: (state().offsite_copies, state().nodes)):
+        async for _ in self._ports.watch(
+            lambda: (state().offsite_copies, state().nodes, state().restore_pause)
+        ):
             self._wakeup.set()
 
     async def _run(self) -> None:
@@ -66,7 +68,7 @@ class OffsiteLoop:
     def _start_if_due(self, record: OffsiteCopyRecord) -> float:
         """Start a run if one is due, and return the seconds until the next check."""
         ports, spec, run = self._ports, record.spec, record.run
-        if spec.name in self._running:
+        if spec.name in self._running or ports.state().restore_pause:
             return MAX_INTERVAL_SECONDS
         if run.is_running and run.node == ports.node:
             work = self._report_interruption(record)

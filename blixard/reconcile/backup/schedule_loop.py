@@ -114,6 +114,8 @@ class ScheduleLoop:
     def _start_due_backups(self) -> float:
         """Start the backups that are due, and return the seconds until the next pass."""
         ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
+        if state.restore_pause:
+            return MAX_INTERVAL_SECONDS
         for vm in state.vms_on(ports.node):
             for run in state.runs.get(vm.uuid, ()):
                 if not run.ended_ms and self._has_free_slot(vm.uuid):

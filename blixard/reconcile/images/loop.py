@@ -130,6 +130,8 @@ class ImageLoop:
 
         def decide() -> tuple[tuple[WantedImage, ...], tuple[Eviction, ...]]:
             wanted = wanted_images(state, node, missing_ms)
+            if state.restore_pause:  # The other replicas that the state lists may be gone.
+                return wanted, ()
             return wanted, plan_evictions(state, node, replicas, space, wanted)
 
         # Decide in a thread, because planning for a thousand nodes takes some tenths of a second.
@@ -277,4 +279,5 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         state.armed_by_node if state.pools else None,
         state.pools,
         state.level,
+        state.restore_pause,
     )

@@ -165,7 +165,8 @@ class ReplicationTargetLoop:
             state = ports.state()
             listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
             watches_vms = listed or self._awaits_migration
-            return state.replicas_by_node.get(ports.node), state.vms if watches_vms else None
+            replicas = state.replicas_by_node.get(ports.node)
+            return replicas, state.vms if watches_vms else None, state.restore_pause
 
         async for _ in ports.watch(watched):
             self._wakeup.set()
@@ -209,6 +210,8 @@ class ReplicationTargetLoop:
             # Catch up with the log before removing replicas. While the log is being replayed, the
             # state may not list a needed replica yet.
             await self._catch_up()
+        if self._ports.state().restore_pause:
+            return  # A replica that the restored state does not list may be the last copy of a VM.
         for uuid in unassigned:
             if not self._is_needed(uuid):
                 _log.info("removing obsolete replica", uuid=uuid)

@@ -63,4 +63,8 @@ async def desired_domain(
             drivers=drivers,
             platform=guest_platform(record, ports.state(), ports.node),
         )
-        yield replace(domain, overlay=replace(domain.overlay, is_streamed=is_streamed))
+        yield replace(
+            domain,
+            overlay=replace(domain.overlay, is_streamed=is_streamed),
+            links_down=domain.links_down or ports.state().is_rehearsal,
+        )

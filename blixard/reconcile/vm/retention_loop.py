@@ -53,7 +53,8 @@ class RetentionLoop:
         await cancel_all(*self._tasks)
 
     async def _watch_state(self) -> None:
-        async for _ in self._ports.watch(lambda: (self._ports.state().deleted_vms,)):
+        state = self._ports.state
+        async for _ in self._ports.watch(lambda: (state().deleted_vms, state().restore_pause)):
             self._changed.set()
 
     async def _run(self) -> None:
@@ -74,7 +75,7 @@ class RetentionLoop:
                 await self._remove(deleted)
             elif (remaining_ms := deleted.expires_at_ms - self._now_ms()) > 0:
                 return min(remaining_ms / 1000, CHECK_SECONDS)
-            else:
+            elif not self._ports.state().restore_pause:  # The VM may have been undeleted since.
                 await self._ports.propose(
                     PurgeDeletedVm(uuid=vm.uuid, expect_revision=vm.revision, expired=True)
                 )

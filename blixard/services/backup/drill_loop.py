@@ -62,7 +62,9 @@ class DrillLoop:
 
     def _watched(self) -> tuple[object, ...]:
         state = self._node_ctx.state
-        if not any(schedule.spec.drill for schedule in state.schedules.values()):
+        if state.restore_pause or not any(
+            schedule.spec.drill for schedule in state.schedules.values()
+        ):
             return ()
         return state.schedules, state.runs, state.backup_operations, state.cordons
 

@@ -20,6 +20,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.validation.offsite import merge_spec
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 
 STORE_QUERY_SECONDS = 15.0
 """How long to wait for the nodes to report their stores and buckets."""
@@ -78,6 +79,13 @@ async def start_offsite_copy(
     """Make the next run due."""
 
     def decide(state: ClusterState) -> Decision:
+        refuse_in_rehearsal(state, "off-site copies")
+        if state.restore_pause is not None:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                "off-site copies are paused after a state restore: check the VMs, and run "
+                "'blixard cluster recovery resume'",
+            )
         number = _require(state, request.name).run.number + 1
         return Decision(body=o.RequestOffsiteRun(name=request.name), memo=str(number).encode())
 

@@ -281,6 +281,8 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
         return
     await node_ctx.consensus.read_index()
     state = node_ctx.state_machine.state
+    if state.restore_pause:
+        return  # The restored state lacks the restores that were committed after its backup.
     referenced_ids = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
     volumes = {volume.uuid for volume in state.volumes.values()}
     unavailable = [

@@ -15,12 +15,14 @@ from blixard.model.replicated.bmc import BmcRecord, DropBmc, PutBmc, RequestBmcC
 from blixard.reconcile.ha.bmc_check_loop import checking_node
 from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 
 _NEW_PASSWORD = b"password"
 
 
 async def set_node_bmc(ctx: CallContext, request: r.SetNodeBmcRequest) -> r.NodeBmcReply:
     """Set a node's BMC. A control loop verifies the BMC after the call has returned."""
+    refuse_in_rehearsal(ctx.node_ctx.state, "BMCs")
     secrets = ctx.node_ctx.secrets
 
     def decide(state: ClusterState) -> Decision:

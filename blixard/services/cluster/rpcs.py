@@ -6,11 +6,13 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
+from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.cluster import bmcs, certificates, enrolments, join, placement_rules, platform
 from blixard.services.cluster.members import MemberService
+from blixard.services.cluster.restore_pause import get_restore_pause, set_restore_pause
 from blixard.services.cluster.service import ClusterService
 from blixard.services.cluster.state_backup import backup_state
 from blixard.services.cluster.transports import get_transport_status
@@ -50,6 +52,8 @@ RPCS = (
         },
         check=placement_checks.check_placement_rules,
     ),
+    Rpc(r.GetRestorePauseRequest, get_restore_pause),
+    Rpc(r.SetRestorePauseRequest, set_restore_pause, level=RESTORE_PAUSE_LEVEL),
     Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),
     Rpc(r.HealthCheckRequest, bound(ClusterService, lambda s: s.health_check)),
     Rpc(r.ListNodesRequest, bound(ClusterService, lambda s: s.list_nodes)),

@@ -94,7 +94,8 @@ class ImportTracker:
                 for stored in await self._images.list()
                 if self._state().image_by_content(stored.sha256) is None
             ]
-            if not orphans or not await self._catch_up():
+            # A restored state lacks the records of the images that were imported after its backup.
+            if not orphans or not await self._catch_up() or self._state().restore_pause:
                 return
             needed = await in_thread(self._needed)
             for sha256 in orphans:

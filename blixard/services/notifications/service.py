@@ -23,6 +23,7 @@ from blixard.security.secretbox import SecretBox
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.cluster.members import check_local_node
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 
 _NEW_SECRETS = b"secrets"
 
@@ -32,6 +33,7 @@ async def set_notification_target(
 ) -> r.NotificationTargetReply:
     """Create a target, or replace its settings."""
     node_ctx, spec = ctx.node_ctx, request.spec
+    refuse_in_rehearsal(node_ctx.state, "notification targets")
 
     def decide(state: ClusterState) -> Decision:
         old = state.notifications.targets.get(spec.name)

@@ -23,6 +23,7 @@ from blixard.services.validation import ceph
 from blixard.services.validation.pools import FIELDS
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 from blixard.state.pools import disks, fencing
 
 EXAMINE_SECONDS = 8.0
@@ -35,6 +36,8 @@ A node cannot use the pool before that check, so the wait lets the client use th
 async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
     """Create or change a pool. Setting the same definition again changes nothing."""
     name, secrets = request.spec.name, ctx.node_ctx.secrets
+    if request.spec.shared or request.spec.is_rbd:
+        refuse_in_rehearsal(ctx.node_ctx.state, "shared pools")
     if ctx.stored_outcome() is None:
         await _test_connection(ctx, request)
 

@@ -51,7 +51,7 @@ def damaged(facts: Facts) -> Iterator[Problem]:
 def failing_schedules(facts: Facts) -> Iterator[Problem]:
     """Report each schedule with a failed or overdue backup, or with a VM that does not exist."""
     for name, schedule in facts.state.schedules.items():
-        if schedule.spec.paused:
+        if schedule.spec.paused or facts.state.restore_pause:
             continue
         zone = facts.time_zones.get(schedule.spec.time_zone, UTC)
         # `failures` also covers a running retry, during which the problem must not clear.

@@ -11,6 +11,8 @@ from blixard.services.problems.facts import Facts
 
 def failing_copies(facts: Facts) -> Iterator[Problem]:
     """Report each off-site copy whose last run has failed, or that is overdue."""
+    if facts.state.restore_pause:
+        return
     for name, record in facts.state.offsite_copies.items():
         run, spec = record.run, record.spec
         # `failures` also covers a running retry, during which the problem must not clear.

@@ -24,6 +24,7 @@ from blixard.services.problems import (
     offsite,
     operations,
     quorum,
+    restore_pause,
     storage,
     vms,
 )
@@ -49,6 +50,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     nodes.low_memory,
     cpu_baseline.nodes_below,
     nodes.cordoned,
+    restore_pause.paused,
     networks.unavailable,
     storage.pools,
     storage.damaged_images,
@@ -69,6 +71,7 @@ _TENANT_RULES = frozenset[_Rule](
     {
         quorum.no_quorum,
         nodes.unreachable,
+        restore_pause.paused,
         networks.unavailable,
         storage.pools,
         storage.damaged_images,

@@ -106,7 +106,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "drills": lambda state: (state.drills,),
     "policies": lambda state: (state.policies,),
     "quotas": lambda state: (state.quotas,),
-    "schedules": lambda state: (state.schedules, state.runs),
+    "schedules": lambda state: (state.schedules, state.runs, state.restore_pause),
     "offsite_copies": lambda state: (state.offsite_copies,),
     "old_disks": lambda state: (state.old_disks,),
     "deleted_vms": lambda state: (state.deleted_vms, state.vm_retention_seconds),

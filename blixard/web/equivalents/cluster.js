@@ -62,6 +62,12 @@ export const CLUSTER_MAPPINGS = {
     };
   },
 
+  "ClusterService/SetRestorePause": ({ resume }) => ({
+    task: task(resume ? "Resume" : "Pause", "backups and cleanup", "restore_pause", {
+      state: resume ? "resumed" : "paused",
+    }),
+    commands: [command(`cluster recovery ${resume ? "resume" : "pause"}`, [], {})],
+  }),
   "ClusterService/SetHaArmed": ({ disarm }) => ({
     task: task(disarm ? "Disarm" : "Arm", "high availability", "ha", { state: disarm ? "disarmed" : "armed" }),
     commands: [command(`cluster ha ${disarm ? "disarm" : "arm"}`, [])],

@@ -9,6 +9,6 @@ const POLL_MS = 5000;
 
 export function useProblems() {
   const hosts = [...useNodes().values()].map((node) => [node.state, node.silent_since_ms]);
-  const refresh = `${useChanges("members", "old_disks")} ${useCluster()?.leader} ${hosts}`;
+  const refresh = `${useChanges("members", "old_disks", "schedules")} ${useCluster()?.leader} ${hosts}`;
   return useCall(LIST, can(LIST) ? {} : null, { every: POLL_MS, refresh });
 }

@@ -32,6 +32,7 @@ from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
+from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
@@ -196,6 +197,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("pool_degraded", "pool/nas", "ceph health", [lambda world: world.add_pool(warning="full")]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
     ("image_damaged", "image/tiny:1", "repaired from another node", [damage_image]),
+    ("restore_pause", "cluster", "recovery resume",
+     [lambda world: world.commit(SetRestorePause(paused=True))]),
     ("ha_disarmed", "cluster", "ha arm", [lambda world: world.commit(SetHaArmed(armed=False))]),
     ("ha_vm_down", "vm/web", "wait for the failover", [lose("n1")]),
     ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),

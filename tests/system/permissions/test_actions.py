@@ -166,6 +166,7 @@ WITHOUT_ALTERNATIVE = {
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
+    "ClusterService/SetRestorePause",
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),

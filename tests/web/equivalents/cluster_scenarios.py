@@ -247,3 +247,9 @@ def failures(cluster: WebCluster, _directory: Path) -> Rounds:
 def _has_replica(cluster: WebCluster, name: str) -> bool:
     protection = cluster.client.vm(name).status.protection
     return protection is not None and protection.taken_at_ms > 0
+
+
+@scenario("recovery.resume")
+def restore_pause(cluster: WebCluster, _directory: Path) -> Rounds:
+    cluster.client.set_restore_pause(paused=True)
+    yield [Case("recovery.resume", "/", ["Resume"], {}, {"recovery": {"paused": False}})]

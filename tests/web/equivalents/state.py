@@ -106,6 +106,7 @@ def read_state(client: Client, calls: Path) -> State:
     state["placement_rules"] = _plain(client.placement_rules().rules)
     state["retention"] = {"seconds": client.vm_retention().seconds}
     state |= {f"deleted/{vm.name}": {"state": vm.state.value} for vm in client.deleted_vms()}
+    state["recovery"] = {"paused": client.restore_pause() is not None}
     state["ha"] = {"armed": client.ha_status().armed}
     state["operations"] = Counter(
         f"{operation.kind.value} {operation.name} {operation.state.value}"

@@ -39,6 +39,7 @@ action_groups:
     - blixard_quota
     - blixard_quota_info
     - blixard_recovery_point_info
+    - blixard_restore_pause
     - blixard_security_group
     - blixard_security_group_info
     - blixard_support
@@ -134,6 +135,8 @@ plugin_routing:
       redirect: blixard.core.blixard_quota_info
     recovery_point_info:
       redirect: blixard.core.blixard_recovery_point_info
+    restore_pause:
+      redirect: blixard.core.blixard_restore_pause
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
@@ -245,6 +248,8 @@ plugin_routing:
       redirect: blixard.core.blixard_quota_info
     recovery_point_info:
       redirect: blixard.core.blixard_recovery_point_info
+    restore_pause:
+      redirect: blixard.core.blixard_restore_pause
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:

@@ -5,6 +5,7 @@ import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
 import { useProblems } from "../../store/problems.js";
+import { ResumeButton } from "./resume.js";
 
 const TONES = { critical: "danger", warning: "warn", info: "info" };
 const SHOWN_PER_KIND = 3;
@@ -39,6 +40,7 @@ function linkOf({ kind, subject, node }, hasHostPage) {
     case "offsite-copy":
       return href("backups", "offsite");
     default:
+      if (kind === "restore_pause") return href("backups");
       if (kind === "ha_disarmed") return href("ha");
       return hasHostPage ? href("hosts", node) : href("hosts");
   }
@@ -64,6 +66,7 @@ function Row({ problem }) {
         ${problem.detail && html`<div class="muted">${withCommands(problem.detail)}</div>`}
         <div>${withCommands(problem.remedy)}.</div>
       </div>
+      ${problem.kind === "restore_pause" && html`<${ResumeButton} />`}
       <${Button} small href=${link} aria-label=${`View: ${title}`}>View<//>
     </li>
   `;

@@ -24,6 +24,13 @@
         state: stopped
       when: blixard_etcd_own.is_node
 
+    - name: Make the daemons pause backups and cleanup when they start
+      ansible.builtin.copy:
+        dest: "{{ (blixard_settings | default({})).node.data_dir | default('/var/lib/blixard') }}/state-restored"
+        content: ""
+        mode: "0600"
+      when: blixard_etcd_own.is_node
+
     - name: Stop the members, and set their data aside
       ansible.builtin.command:
         argv: ["{{ blixard_etcd_tool }}", set_aside]

@@ -1,0 +1,33 @@
+"""The pause that follows a restore of the cluster state.
+
+A restored state is older than the disks, stores and buckets that it describes. Automatic work that
+trusts the state could therefore displace or delete newer data, and waits for an operator.
+"""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+
+RESTORE_PAUSE_LEVEL = 21
+"""Feature level from which the cluster can be paused after a state restore."""
+
+
+class RestorePause(Value, frozen=True):
+    """While this record exists, schedules, off-site copies, pruning and cleanup do not run.
+
+    :param state_at_ms: the time of the newest change in the restored state.
+    :param rehearsal: whether the cluster is a copy of a site that still runs. A rehearsal cannot
+        be resumed.
+    :param running_vms: the sorted UUIDs of the VMs that were running in the restored state.
+    """
+
+    state_at_ms: int = 0
+    rehearsal: bool = False
+    running_vms: tuple[str, ...] = ()
+
+
+class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):
+    """Begins or ends the pause. `state_at_ms` is used only when the pause begins."""
+
+    paused: bool
+    state_at_ms: int = 0

@@ -1,0 +1,33 @@
+"""Handles the RPCs for the pause after a state restore."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.restore_pause import SetRestorePause
+from blixard.services.base.context import CallContext, Decision
+from blixard.state.cluster import ClusterState
+
+
+async def get_restore_pause(
+    ctx: CallContext, request: r.GetRestorePauseRequest
+) -> r.RestorePauseReply:
+    """Return the pause, if there is one."""
+    return r.RestorePauseReply(pause=ctx.node_ctx.state.restore_pause)
+
+
+async def set_restore_pause(
+    ctx: CallContext, request: r.SetRestorePauseRequest
+) -> r.RestorePauseReply:
+    """End or begin the pause."""
+
+    def decide(state: ClusterState) -> Decision:
+        if (state.restore_pause is None) == request.resume:
+            return Decision(body=None)
+        return Decision(body=SetRestorePause(paused=not request.resume, state_at_ms=state.clock_ms))
+
+    if request.dry_run:
+        body = decide(ctx.node_ctx.state).body
+        state = ctx.node_ctx.state if body is None else ctx.dry_run(body)
+        return r.RestorePauseReply(pause=state.restore_pause, changed=body is not None)
+    outcome = await ctx.commit(decide)
+    return r.RestorePauseReply(pause=ctx.node_ctx.state.restore_pause, changed=outcome is not None)

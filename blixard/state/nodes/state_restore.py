@@ -1,0 +1,121 @@
+"""Turns the state in a state backup into the first state of the restored cluster. Pure.
+
+These functions are not rules of the log. They run once, in ``blixardd --restore``.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.model.ha import HaMode
+from blixard.model.pool import DiskLocation
+from blixard.model.replicated.notifications import Notifications
+from blixard.model.replicated.records import VmRecord
+from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
+from blixard.model.vm import VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import with_level
+from blixard.state.nodes.force_new_cluster import revoke_all_tokens
+from blixard.state.nodes.restore_pause import new_pause
+from blixard.state.tables import vms as vm_table
+
+
+def restored(state: ClusterState, *, rehearsal: bool = False) -> ClusterState:
+    """Return the paused state. The state of a rehearsal always gives another rehearsal."""
+    # A backup that was taken during a recovery lists VMs as stopped that have yet to be started.
+    pause = state.restore_pause or new_pause(state, state.clock_ms)
+    pause = replace(pause, rehearsal=rehearsal or pause.rehearsal)
+    # The restoring node is the only member, so it would activate the level anyway. Doing so now
+    # protects the state of an older version from the daemon's first step on.
+    state = with_level(revoke_all_tokens(state), RESTORE_PAUSE_LEVEL)
+    state = replace(_without_pending_work(state), restore_pause=pause)
+    return _isolated(state) if pause.rehearsal else state
+
+
+def _without_pending_work(state: ClusterState) -> ClusterState:
+    """Forget the work that was in progress when the backup was taken.
+
+    The cluster has probably finished that work since. Repeating a revert or a clone would overwrite
+    newer data, and rolling back a migration or a disk move would delete the only copy of a disk.
+    """
+    volumes = {
+        name: replace(
+            volume,
+            pool=volume.location.pool or UNSET,
+            file_location=volume.file_location and _at_rest(volume.location),
+        )
+        for name, volume in state.volumes.items()
+    }
+    cordons = {node: replace(cordon, operation=UNSET) for node, cordon in state.cordons.items()}
+    # An off-site copy takes its state backup during a run, which must not count as failed.
+    copies = {
+        name: replace(copy, run=replace(copy.run, ended_ms=copy.run.ended_ms or copy.run.began_ms))
+        for name, copy in state.offsite_copies.items()
+    }
+    state = replace(
+        state,
+        operations=HashTrieMap(),
+        volumes=HashTrieMap(volumes),
+        cordons=HashTrieMap(cordons),
+        offsite_copies=HashTrieMap(copies),
+    )
+    return vm_table.with_all_vms(state, [_settled(vm) for vm in state.vms.values()])
+
+
+def _at_rest(location: DiskLocation) -> DiskLocation:
+    return replace(location, target=None, obsolete=None)
+
+
+def _settled(vm: VmRecord) -> VmRecord:
+    report = replace(vm.report, power_generation=vm.power_generation)
+    if report.state is VmState.CREATING:  # The disk may have been created and filled since.
+        report = replace(report, state=VmState.STOPPED)
+    return replace(
+        vm,
+        spec=replace(vm.spec, pool=vm.location.pool),
+        root_location=vm.root_location and _at_rest(vm.location),
+        report=report,
+        action=UNSET,
+        revert=UNSET,
+        moving=UNSET,
+        clone_of=UNSET,
+        cloning=UNSET,
+        restoring=UNSET,
+        handover=UNSET,
+    )
+
+
+def _isolated(state: ClusterState) -> ClusterState:
+    """Remove every record through which a rehearsal could reach the original site.
+
+    Local pools are removed too, because their paths can be network mounts. All disks are then
+    recorded in the data directory, where they are missing until they are restored.
+    """
+    volumes = {
+        name: replace(volume, pool=UNSET, file_location=UNSET)
+        for name, volume in state.volumes.items()
+    }
+    state = replace(
+        state,
+        pools=HashTrieMap(),
+        bmcs=HashTrieMap(),
+        notifications=Notifications(),
+        deleted_vms=HashTrieMap(),
+        old_disks=HashTrieMap(),
+        volumes=HashTrieMap(volumes),
+    )
+    return vm_table.with_all_vms(state, [_in_data_directory(vm) for vm in state.vms.values()])
+
+
+def _in_data_directory(vm: VmRecord) -> VmRecord:
+    ha = HaMode.NONE if vm.location.is_shared else vm.spec.ha
+    return replace(
+        vm,
+        spec=replace(vm.spec, pool="", ha=ha),
+        root_location=UNSET,
+        standbys=UNSET,
+        recovery=UNSET,
+        ceph_clients=UNSET,
+    )
