@@ -375,6 +375,7 @@ MODULES = {
         'node': {'type': 'str'},
         'store_timeout': {'type': 'str'},
     },
+    'blixard_restore_pause': {'state': {'type': 'str', 'required': True, 'choices': ['paused', 'resumed']}},
     'blixard_security_group': {
         'name': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent']},
