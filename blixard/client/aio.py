@@ -23,6 +23,7 @@ from blixard.client.calls.guests import GuestCalls
 from blixard.client.calls.ha import HaCalls
 from blixard.client.calls.image_copies import ImageCopyCalls
 from blixard.client.calls.images import ImageCalls
+from blixard.client.calls.lost_disks import LostDiskCalls
 from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
@@ -56,6 +57,7 @@ class AsyncClient(
     OperationCalls,
     DeletedVmCalls,
     RestorePauseCalls,
+    LostDiskCalls,
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,

@@ -140,6 +140,7 @@ class Client:
     restore_pause = _blocking(AsyncClient.restore_pause)
     set_restore_pause = _blocking(AsyncClient.set_restore_pause)
     deleted_vms = _blocking(AsyncClient.deleted_vms)
+    recreate_vm_disk = _blocking(AsyncClient.recreate_vm_disk)
     undelete_vm = _blocking(AsyncClient.undelete_vm)
     purge_deleted_vm = _blocking(AsyncClient.purge_deleted_vm)
     list_vms = _blocking(AsyncClient.list_vms)

@@ -56,6 +56,7 @@ class Reason(StrEnum):
     CHANGE_FAILED = "change_failed"  # the change is saved, but the node has failed to apply it
     DEVICE_NOT_RELEASED = "device_not_released"  # the guest still holds a removed device
     DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
+    DISK_LOST = "disk_lost"  # a disk that has existed is missing from its storage
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides

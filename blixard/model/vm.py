@@ -263,6 +263,8 @@ class VmStatus(Value, frozen=True):
     `streaming` is true if the VM started before its node had the whole image, and does not read
     from a complete local copy yet. `pool` is the storage pool that holds the root disk now.
     `pending_changes` are the saved changes that have not taken effect.
+
+    `root_disk_lost` and `lost_volumes` tell which disks have existed and are missing.
     """
 
     state: VmState = VmState.CREATING
@@ -281,6 +283,8 @@ class VmStatus(Value, frozen=True):
     streaming: bool = False
     pool: str = ""
     pending_changes: tuple[PendingChange, ...] = ()
+    root_disk_lost: bool = False
+    lost_volumes: tuple[str, ...] = ()
 
 
 class SnapshotState(StrEnum):

@@ -38,6 +38,8 @@ class Volume(Value, frozen=True):
     field stays set until the guest releases the volume. `pool` is the requested storage pool, and
     `current_pool` holds the file; they differ until a move completes. `move_error` says why the
     last attempt of that move failed.
+
+    `lost` is true if the volume's data is missing from its storage.
     """
 
     name: str = ""
@@ -55,14 +57,19 @@ class Volume(Value, frozen=True):
     current_pool: str = ""
     move_error: str = ""
     deletion_protection: bool = False
+    lost: bool = False
 
 
 class VolumeReport(Value, frozen=True):
-    """The observed state of a volume's file. `size_mib` is 0 until the file has been seen."""
+    """The observed state of a volume's file. `size_mib` is 0 until the file has been seen.
+
+    `lost` is True if the file has existed and is missing (always UNSET before LOST_DISKS_LEVEL).
+    """
 
     state: VolumeState = VolumeState.CREATING
     size_mib: int = 0
     message: str = ""
+    lost: bool | UnsetType = UNSET
 
 
 class VolumeRecord(Value, frozen=True):

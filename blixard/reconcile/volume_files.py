@@ -7,7 +7,7 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Backend, Disk
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.state.pools.disks import volume_disk
@@ -72,7 +72,9 @@ class VolumeFiles:
         try:
             size = await self._backend.volume_bytes(path)
             if size is None and volume.made:
-                raise BlixardError(Code.FAILED_PRECONDITION, f"the file {path} is missing")
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION, f"the file {path} is missing", reason=Reason.DISK_LOST
+                )
             if size is None:
                 size = volume.size_mib * MIB
                 await self._backend.create_volume(path, size)
@@ -90,4 +92,4 @@ class VolumeFiles:
 
 def _volume_error(volume: VolumeRecord, error: BlixardError) -> BlixardError:
     message = f"volume {volume.name}: {error.message}"
-    return BlixardError(error.code, message, retry_after=error.retry_after)
+    return BlixardError(error.code, message, retry_after=error.retry_after, reason=error.reason)

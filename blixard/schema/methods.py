@@ -180,6 +180,7 @@ METHODS: tuple[Method, ...] = (
          resource=ResourceKind.DELETED_VM),
     _row(_VM, r.PurgeDeletedVmRequest, r.PurgeDeletedVmReply, "vm.write", _REPLICATED,
          resource=ResourceKind.DELETED_VM),
+    _row(_VM, r.RecreateVmDiskRequest, r.RecreateVmDiskReply, "vm.write", _REPLICATED),
     _row(_VM, r.ListVmsRequest, r.ListVmsReply),
     _row(_VM, r.GetVmStatusRequest, r.VmReply),
     _row(_VM, r.WaitVmRequest, r.WaitVmReply, waits=True, where=Routing.VM_NODE),

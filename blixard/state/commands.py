@@ -28,6 +28,7 @@ from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
@@ -67,6 +68,7 @@ from blixard.state.vm import (
     disk_damage,
     handover,
     live_changes,
+    lost_disks,
     permits,
     retention,
     snapshots,
@@ -461,6 +463,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "",
         check_proposer=replica_rules.check_proposer,
         level=PROTECT_LEVEL,
+    ),
+    ReplaceLostDisk: CommandSpec(
+        lost_disks.replace_lost_disk,
+        lost_disks.audit_resource,
+        lost_disks.audit_fields,
+        level=LOST_DISKS_LEVEL,
     ),
     ReportDiskDamage: CommandSpec(
         disk_damage.report,

@@ -67,16 +67,13 @@ def test_cluster_and_its_vms_are_restored(daemons: Daemons, tmp_path: Path) -> N
     subprocess.run([*new.command(), "--restore", tmp_path / "state", "--yes"], cwd=ROOT, check=True)
     new.start()
 
-    async def is_waiting_for_image() -> bool:
+    async def has_lost_its_disk() -> bool:
         status = blixard(new, "vm", "show", "web1")["status"]
-        return (status["state"], status["addresses"]) == ("stopped", []) and (
-            "waiting for image" in status["message"]
-        )
+        return (status["state"], status["addresses"]) == ("failed", []) and status["root_disk_lost"]
 
-    asyncio.run(until(is_waiting_for_image, ignore=is_unavailable))
+    asyncio.run(until(has_lost_its_disk, ignore=is_unavailable))
     run_cli(new, "cluster remove n2 --data-lost --yes")
     run_cli(new, "vm delete web1 --force --yes")
-    assert "vm step failed" not in new.log, "the deletion waited for the image download to fail"
     run_cli(new, "volume delete web1-data --yes")
     for name in VMS:
         run_cli(new, f"vm backup restore {name} --keep-identity --start")

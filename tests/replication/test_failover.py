@@ -18,6 +18,7 @@ from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.replication import old_disk_loop, plan, source_loop
 from blixard.reconcile.vm import worker
+from blixard.reconcile.vm.lost_disks import DiskPresence
 from blixard.scheduler.replication.failover import plan_failover
 from tests.replication.test_replication import VOLUME, Guest, guest
 
@@ -222,13 +223,13 @@ async def test_vm_whose_domain_and_disk_are_gone_is_not_reported_as_running(
 async def test_disk_that_disappears_just_after_its_domain_is_not_recreated(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    host, check_disk = guest.hosts["n1"], worker.check_root_disk_exists
+    host, check_disk = guest.hosts["n1"], DiskPresence.require_all
     disk = host.layout.vm(guest.uuid).disk
 
     async def pass_once(*_: object) -> None:
-        monkeypatch.setattr(worker, "check_root_disk_exists", check_disk)
+        monkeypatch.setattr(DiskPresence, "require_all", check_disk)
 
-    monkeypatch.setattr(worker, "check_root_disk_exists", pass_once)
+    monkeypatch.setattr(DiskPresence, "require_all", pass_once)
     await host.backend.undefine(guest.uuid, str(disk.parent))
     guest.change(power=Power.RUNNING)
     await guest.until(lambda: guest.vm.state is VmState.FAILED)

@@ -26,6 +26,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
+from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import policies as g
@@ -314,6 +315,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.ResolveOperationRequest(id="0000000c", host_is_off=True),
         r.ResolveOperationRequest(id="0000000a", host_is_off=True),
     ),
+    "VmService/RecreateVmDisk": (
+        r.RecreateVmDiskRequest(name="diskless"),
+        r.RecreateVmDiskRequest(name="x"),
+    ),
     "VmService/UndeleteVm": (r.UndeleteVmRequest(name="deleted1"), r.UndeleteVmRequest(name="x")),
     "VmService/PurgeDeletedVm": (
         r.PurgeDeletedVmRequest(name="deleted2"),
@@ -416,6 +421,15 @@ async def prepare_failover(node: InProcessNode) -> str:
     )
 
 
+async def prepare_lost_disk(node: InProcessNode) -> None:
+    """Create, once, the VM `diskless`, whose root disk is lost."""
+    if node.state.vm("diskless") is None:
+        lost = (DiskDamageRecord("", MISSING),)
+        template = replace(node.vm("plain"), node="n4", report=VmReport(), disk_damage=lost)
+        await node.propose(c.UncordonNode(node="n4"))
+        await node.propose(c.CreateVm(vm=_renamed_copy(template, "diskless")))
+
+
 def _renamed_copy(template: VmRecord, name: str) -> VmRecord:
     spec = replace(template.spec, name=name, nics=())
     return replace(template, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
@@ -431,6 +445,8 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
     if getattr(request, "name", "") == "lost" or getattr(request, "id", "") == "{old}":
         old = await prepare_failover(node)
         request = replace(request, id=old) if getattr(request, "id", "") == "{old}" else request
+    if getattr(request, "name", "") == "diskless":
+        await prepare_lost_disk(node)
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         return [item async for item in node.stream(key, request, **overrides)][-1]
     if method.kind is Kind.UPLOAD:

@@ -314,6 +314,10 @@ async def restore(
             help="Keep the original UUID, cloud-init instance, and MAC and IP addresses.",
         ),
     ] = False,
+    keep_volumes: Annotated[
+        bool,
+        typer.Option("--keep-volumes", help="With --replace: leave the VM's volumes as they are."),
+    ] = False,
     without_user_data: Annotated[
         bool,
         typer.Option(
@@ -387,6 +391,7 @@ async def restore(
         "host_is_off": host_is_off,
         "from_node": from_node,
         "keep_identity": keep_identity,
+        "keep_volumes": keep_volumes,
         "pool": pool,
         "without_user_data": without_user_data,
         "networks": tuple(network or ()),
@@ -489,8 +494,8 @@ async def restore_disk(
 ) -> None:
     """Restore one disk of a backup into a new volume.
 
-    The VM is not changed, and need not exist. For single files, see 'blixard vm backup
-    restore-file'.
+    The VM need not exist. If --to names a lost volume, the restored volume takes its place. For
+    single files, see 'blixard vm backup restore-file'.
 
     Examples:
         blixard vm backup restore-disk web1 --disk data --to rescue

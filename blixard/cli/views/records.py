@@ -43,7 +43,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
         (
             (
                 vm.spec.name,
-                vm.status.state.value + (" (disk damaged)" if vm.status.disk_damage else ""),
+                vm.status.state.value + _disk_note(vm),
                 vm.node,
                 str(vm.spec.vcpus),
                 format_mib(vm.spec.memory_mib),
@@ -351,3 +351,9 @@ def format_time(unix_ms: int) -> str:
     if not unix_ms:
         return ""
     return datetime.fromtimestamp(unix_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def _disk_note(vm: Vm) -> str:
+    if vm.status.root_disk_lost or vm.status.lost_volumes:
+        return " (disk lost)"
+    return " (disk damaged)" if vm.status.disk_damage else ""

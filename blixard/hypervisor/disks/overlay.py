@@ -32,6 +32,8 @@ async def ensure_overlay(overlay: Overlay) -> bool:
     """
     if await asyncio.to_thread(inspect_overlay, overlay):
         return False
+    if overlay.must_exist:
+        raise BlixardError(Code.CONFLICT, f"the disk {overlay.path} no longer exists")
     await create_overlay(overlay, overlay.size_bytes)
     return True
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
+MISSING = "is missing"
+"""The `problem` of a lost disk. The text is stored, and must never change."""
+
 
 class DiskDamageRecord(Value, frozen=True):
     """One damaged disk: the volume of that name, or the root disk if `volume` is ''.

@@ -183,6 +183,9 @@ class VmRecord(Value, frozen=True):
     `drill` is set only for the temporary VM of a restore drill.
 
     `ceph_clients` is set only for a VM that has had high availability with a disk in an RBD pool.
+
+    `root_disk_created` is set only while the report does not tell whether the root disk has
+    existed: read it through `blixard.state.vm.lost_disks.has_had_root_disk`.
     """
 
     name: str
@@ -236,6 +239,7 @@ class VmRecord(Value, frozen=True):
     snapshot_scopes: dict[str, SnapshotScope] | UnsetType = UNSET
     drill: DrillOrigin | UnsetType = UNSET
     ceph_clients: CephClients | UnsetType = UNSET
+    root_disk_created: bool | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

@@ -140,6 +140,8 @@ class RestoreVmRequest(Value, frozen=True):
 
     `pool` is the storage pool for all disks. Empty keeps the pools of a replaced VM, and otherwise
     uses the backup's pool. With `detach`, the restore continues if the caller closes the stream.
+
+    `keep_volumes` requires `replace`. The VM keeps its current volumes and their data.
     """
 
     name: str = ""
@@ -160,6 +162,7 @@ class RestoreVmRequest(Value, frozen=True):
     drop_labels: tuple[str, ...] = ()
     pool: str = ""
     detach: bool = False
+    keep_volumes: bool = False
 
 
 class RestoreVmProgress(Value, frozen=True):

@@ -48,6 +48,7 @@ from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
+from blixard.state.vm.lost_disks import require_no_loss
 from blixard.state.vm.streaming import streaming_blocker
 
 _log = structlog.get_logger(__name__)
@@ -271,6 +272,7 @@ class _BackupJob:
         async for _ in self._ports.watch():
             await self._ports.pending_changes().wait(self._current_vm())
             vm = self._current_vm()
+            require_no_loss(vm, "backed up")
             is_created = vm.report.state is not VmState.CREATING and not streaming_blocker(vm)
             state = self._ports.state()
             if reason := pools.node_blocker(state, vm, vm.node):

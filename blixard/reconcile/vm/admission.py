@@ -12,18 +12,17 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.disk_locks import require_released
 from blixard.reconcile.vm.image_wait import ImageWaiter
+from blixard.reconcile.vm.lost_disks import DiskPresence
 from blixard.reconcile.vm.permits import STEPS_NEEDING_PERMIT, require_permit
 from blixard.reconcile.vm.plan import (
     Step,
     is_off,
 )
-from blixard.reconcile.vm.promote_replica import (
-    check_root_disk_exists,
-)
 from blixard.reconcile.vm.streaming import uses_streaming
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import disks_of
 from blixard.state.pools.locks import is_waiting_for_lock
+from blixard.state.vm.lost_disks import needs_base_image
 
 _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _STEPS_NEEDING_SLOT = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Step.REMOVE}
@@ -41,10 +40,11 @@ class Admission:
         self._uuid = uuid
         self._ports = ports
         self._images = images
+        self.disks = DiskPresence(ports)
         self.is_streamed = False
 
     async def prepare(self, step: Step, record: VmRecord, observed: Observation | None) -> bool:
-        """Check the disks and fetch the images. Return False if the VM is deleted meanwhile."""
+        """Check the disks and fetch the images. Return False if the step has become obsolete."""
         disks = disks_of(self._ports.state(), record)
         if step in _STEPS_WRITING_DISKS:
             await self._ports.pools.require(disks)
@@ -57,12 +57,14 @@ class Admission:
             await require_released(self._ports, record)
         # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:
-            await check_root_disk_exists(self._ports, record)
+            await self.disks.require_all(record)
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await check_before_start(self._ports, record)
             self.is_streamed = await uses_streaming(self._ports, record, observed)
             if not await self._images.fetch_images(
-                record, root=not self.is_streamed, discs=step is Step.DEFINE
+                record,
+                root=not self.is_streamed and needs_base_image(self._ports.state(), record),
+                discs=step is Step.DEFINE,
             ):
                 return False
             if step is Step.START and self.is_streamed and observed and is_off(observed):

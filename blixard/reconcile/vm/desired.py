@@ -14,6 +14,7 @@ from blixard.model.transfer import Priority
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain, guest_platform
+from blixard.state.vm.lost_disks import needs_base_image
 
 
 @asynccontextmanager
@@ -36,7 +37,7 @@ async def desired_domain(
     """
     async with AsyncExitStack() as stack:
         hold = ports.images.hold
-        if is_streamed:
+        if is_streamed or not needs_base_image(ports.state(), record):
             image = ports.images.path(record.image_sha256)
         else:
             on_progress = progress_callback_for(record.image)

@@ -1,4 +1,4 @@
-"""Waits for the images that a VM needs and its node lacks. Deleting the VM ends the wait."""
+"""Waits for the images that a VM needs and its node lacks."""
 
 from __future__ import annotations
 
@@ -19,11 +19,12 @@ class ImageWaiter:
         self._ports = ports
         self._report = report
         self._cancel_scope: asyncio.Timeout | None = None
+        self._config_revision = 0
 
     async def fetch_images(self, record: VmRecord, *, root: bool, discs: bool) -> bool:
         """Fetch the root disk's image if `root` is set, and the CD-ROM images if `discs` is set.
 
-        Return False if the VM is deleted first.
+        Return False if the VM is deleted or redefined first.
 
         :raises BlixardError: if an image cannot be fetched.
         """
@@ -32,10 +33,11 @@ class ImageWaiter:
             needed.append((record.spec.cdrom, record.cdrom_sha256))
         if discs and record.drivers_sha256 is not UNSET:
             needed.append((record.spec.drivers, record.drivers_sha256))
+        self._config_revision = record.config_revision
         self._cancel_scope = waiting = asyncio.timeout(None)
         try:
             async with waiting:
-                self.cancel_if_deleted()
+                self.cancel_if_obsolete()
                 for name, sha256 in needed:
                     await self._ports.images.fetch_if_missing(
                         sha256, ImageProgressReporter(record, name, self._report)
@@ -48,12 +50,14 @@ class ImageWaiter:
             self._cancel_scope = None
         return True
 
-    def cancel_if_deleted(self) -> None:
-        """End the wait if the VM is being deleted. Call this whenever the VM's record changes.
+    def cancel_if_obsolete(self) -> None:
+        """End the wait if the VM is being deleted or redefined. Call this when its record changes.
 
         The transfer continues, because other VMs may need the image.
         """
         if self._cancel_scope is not None and not self._cancel_scope.expired():
             record = self._ports.state().vms.get(self._uuid)
-            if record is not None and record.deleting:
+            if record is not None and (
+                record.deleting or record.config_revision != self._config_revision
+            ):
                 self._cancel_scope.reschedule(0)

@@ -7,8 +7,10 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
 from blixard.hypervisor.host.domain_dir import remove_storage
+from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
@@ -41,6 +43,17 @@ async def disk_exists(ports: ReconcilePorts, disk: StoredDisk, pool: str | None 
     """Return whether a disk exists in its own pool, or in `pool`. That pool must be available."""
     path = str(ports.pools.paths.disk(disk, pool))
     return await ports.backend.storage(path).exists(path)
+
+
+async def forget_lost_root_disk(
+    ports: ReconcilePorts, vm: VmRecord, observed: Observation | None
+) -> None:
+    """Remove the snapshots, checkpoints and saved memory of a lost root disk that is recreated."""
+    files = ports.files(vm.uuid)
+    if observed is not None and not await disk_exists(ports, root_disk(vm)):
+        await ports.backend.undefine_keeping_files(vm.uuid, str(files.directory))
+    with file_errors(f"removing {files.snapshot_note}"):
+        await in_thread(partial(files.snapshot_note.unlink, missing_ok=True))
 
 
 async def relocate_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:

@@ -11,20 +11,18 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL, ReportVm
 from blixard.model.replicated.deleted_vms import purge_command
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
-from blixard.reconcile.vm.pool_files import disk_exists
 from blixard.reconcile.vm.takeover import take_over
 from blixard.replication import unverified
 from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.promotion import PromotionProgress
 from blixard.state.cluster import ClusterState
-from blixard.state.pools.disks import root_disk
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm.verification import describe_progress
@@ -122,23 +120,3 @@ async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int
                     reported = message
     finally:
         await cancel_and_wait(task)
-
-
-async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> None:
-    """Check that a replicated or undeleted VM still has its root disk.
-
-    The VM must not get a new, empty disk, because replication would overwrite the good replica,
-    and an undeletion would seem to have succeeded.
-
-    :raises BlixardError: FAILED_PRECONDITION if the disk is gone.
-    """
-    disk = ports.pools.paths.files(record).disk
-    if record.has_copy and not await disk_exists(ports, root_disk(record)):
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"the VM's disk {disk} is missing: run blixard vm recover {record.name} to start the "
-            "VM from its replica",
-        )
-    if record.was_undeleted and not await disk_exists(ports, root_disk(record)):
-        message = f"the VM's disk {disk} is missing: put the file back, or restore a backup"
-        raise BlixardError(Code.FAILED_PRECONDITION, message)

@@ -38,6 +38,7 @@ from blixard.reconcile.vm.plan import (
     reset_report,
     restart_stopped_report,
 )
+from blixard.reconcile.vm.pool_files import forget_lost_root_disk
 from blixard.reconcile.vm.promote_replica import (
     promote_to_disks,
 )
@@ -47,6 +48,7 @@ from blixard.reconcile.vm.revert import (
     marked_report,
     reverted_report,
 )
+from blixard.reconcile.vm.takeover import restore_host_files
 
 _log = structlog.get_logger(__name__)
 
@@ -147,14 +149,15 @@ class StepExecutor:
         return tuple(disks)
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:
+        must_exist = self._admission.disks.root_disk_must_exist(record)
+        if record.root_disk_created is False:
+            await forget_lost_root_disk(self._ports, record, observed)
+        elif observed is None and must_exist and record.location.is_shared:
+            await restore_host_files(self._ports, record)
         async with self._desired_domain(record) as domain:
-            # Set `must_exist` if the VM has a replica, although `check_root_disk_exists` has
-            # already passed. `virsh undefine --remove-all-storage` can remove the disk just after
-            # that check, and a new, empty disk would then be replicated over the good replica. The
-            # disk must also exist already if it has moved between pools, or if it is in a shared
-            # pool and the VM has changed nodes.
-            has_moved = record.location.turn or (record.location.is_shared and record.permit_epoch)
-            overlay = replace(domain.overlay, must_exist=record.has_copy or bool(has_moved))
+            # The admission has seen the disk, but `virsh undefine --remove-all-storage` removes
+            # the disk just after the domain.
+            overlay = replace(domain.overlay, must_exist=must_exist)
             backend = self._ports.backend
             await with_available_name(
                 backend,

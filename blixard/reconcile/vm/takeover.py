@@ -12,6 +12,7 @@ A run permit is the fencing token (node and epoch) that allows one node to run a
 from __future__ import annotations
 
 import hashlib
+import time
 from functools import partial
 from typing import NamedTuple
 
@@ -28,8 +29,12 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.desired import desired_domain
+from blixard.reconcile.vm.pool_files import disk_exists
+from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import disks_of, is_shared, root_disk
 
+NEGATIVE_CACHE_MS = 90_000
+"""How long an NFS client may deny that another host's new file exists: 60 s, and a margin."""
 _BOOT, _SNAPSHOTS = "boot", "snapshots"
 _Boot = tuple[bytes, bytes]
 """The UEFI variables and the TPM state."""
@@ -106,11 +111,29 @@ async def take_over(ports: ReconcilePorts, vm: VmRecord) -> None:
     :raises BlixardError: UNAVAILABLE while a disk cannot be reached.
     """
     await ports.pools.require_own(disks_of(ports.state(), vm))
-    paths, files = ports.pools.paths, ports.files(vm.uuid)
-    for path in map(str, paths.disks(vm).values()):
-        if not await ports.backend.storage(path).exists(path):
+    state = ports.state()
+    missing = [disk for disk in disks_of(state, vm) if not await disk_exists(ports, disk)]
+    is_recent = vm.recovery and time.time() * 1000 < vm.recovery.at_ms + NEGATIVE_CACHE_MS
+    for disk in missing:
+        if is_recent and capabilities_of(state, disk.location.pool).files:
+            path = ports.pools.paths.disk(disk)
             raise BlixardError(Code.UNAVAILABLE, f"the disk {path} is missing from its pool")
-    disk = str(paths.files(vm).disk)
+    # The failover ends also with a missing disk, so that the loss is recorded and can be remedied.
+    if root_disk(vm) not in missing:
+        await _load_copies(ports, vm)
+
+
+async def restore_host_files(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Fetch the copies from the pool if this host has no files of the VM, as after a reinstall."""
+    files = ports.files(vm.uuid)
+    # A VM that has been defined or started here has one of these files. The directory alone could
+    # be the result of an interrupted fetch.
+    if not await in_thread(lambda: files.base_note.exists() or files.console_log.exists()):
+        await _load_copies(ports, vm)
+
+
+async def _load_copies(ports: ReconcilePorts, vm: VmRecord) -> None:
+    disk, files = str(ports.pools.paths.files(vm).disk), ports.files(vm.uuid)
     load = partial(ports.backend.storage(disk).load_state, disk)
     with file_errors("taking over the shared disks"):
         if _has_boot_state(vm) and (boot := await load(_BOOT)):

@@ -109,6 +109,7 @@ class VmWorker:
         self._images = ImageWaiter(uuid, ports, self._reporter.report)
         self._closing = False
         admission = Admission(uuid, ports, self._images)
+        self._disks = admission.disks
         self._steps = StepExecutor(
             uuid, ports, admission, self._reporter.report, lambda: self._closing
         )
@@ -117,7 +118,7 @@ class VmWorker:
     def wake(self, *, urgent: bool = False) -> None:
         """Wake the worker. With `urgent`, wake it even while it is waiting to retry."""
         self._urgent |= urgent
-        self._images.cancel_if_deleted()
+        self._images.cancel_if_obsolete()
         self._wakeup.set()
 
     async def close(self) -> None:
@@ -220,6 +221,9 @@ class VmWorker:
         # If the guest reads its base image over NBD and the image has arrived, switch to the local
         # file. Do this before any other step, because a crash may have interrupted the switch.
         if observed is not None and await switch_if_stored(self._ports, record, observed):
+            return NextRound(0.0)
+        if await self._disks.refresh(record, observed):
+            self._failed_revision = 0  # A disk may be back.
             return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
             await self._report_after_failure(record, observed)

@@ -9,11 +9,13 @@ import asyncio
 from collections.abc import Callable
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.commands import Body, RemoveVolume, ReportVolume
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_moves import WAIT_SECONDS, DiskMover, has_work
@@ -50,16 +52,16 @@ class VolumeLoop:
         self._workers.clear()
 
     async def _watch_state(self) -> None:
-        revisions: dict[str, int] = {}
+        revisions: dict[str, tuple[int, bool]] = {}
         async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
             volumes = self._ports.state().volumes
             local = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
             for uuid, volume in local.items():
-                if revisions.get(uuid) != volume.revision:
+                if revisions.get(uuid) != _version(volume):
                     self._wake_worker(volume)
             for uuid in revisions.keys() - local.keys():
                 await self._workers.pop(uuid).close()
-            revisions = {uuid: volume.revision for uuid, volume in local.items()}
+            revisions = {uuid: _version(volume) for uuid, volume in local.items()}
 
     def _wake_worker(self, volume: VolumeRecord) -> None:
         worker = self._workers.get(volume.uuid)
@@ -67,6 +69,11 @@ class VolumeLoop:
             worker = _VolumeWorker(volume, self._ports, on_failure=self._on_failure)
             self._workers[volume.uuid] = worker
         worker.wakeup.set()
+
+
+def _version(volume: VolumeRecord) -> tuple[int, bool]:
+    """Return what wakes a worker. The attached VM's worker can report a loss or its end."""
+    return volume.revision, volume.report.lost is True
 
 
 class _VolumeWorker:
@@ -160,6 +167,8 @@ class _VolumeWorker:
         transient = error.code in {Code.UNAVAILABLE, Code.CONFLICT}
         state = volume.report.state if transient else VolumeState.FAILED
         report = replace(volume.report, state=state, message=error.message)
+        if not transient and self._ports.state().level >= LOST_DISKS_LEVEL:
+            report = replace(report, lost=error.reason == Reason.DISK_LOST or UNSET)
         if report == volume.report or volume.deleting:
             return
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, count
 
@@ -21,6 +21,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.failover import is_image_available, newest_replicas
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.lost_disks import lost_disks
 
 
 @dataclass(frozen=True)
@@ -74,6 +75,7 @@ def adapt_spec(
         # deleted, or may belong to a former tenant.
         spec = replace(spec, security_groups=groups)
         warnings.append(f"the VM keeps its current security groups: {', '.join(groups) or 'none'}")
+    has_lost_disks = replaced_vm is not None and bool(lost_disks(replaced_vm))
     for drive in ("cdrom", "drivers"):
         if disc := getattr(backup_spec, drive):
             image = state.images.get(disc)
@@ -81,7 +83,9 @@ def adapt_spec(
                 image = state.image_by_content(discs.get(drive, ""))
             if image is None:
                 warnings.append(f"the CD-ROM drive is left empty: the cluster has no image {disc}")
-            elif lost_node and not is_image_available(state, image.sha256, lost_node):
+            elif (lost_node or has_lost_disks) and not is_image_available(
+                state, image.sha256, lost_node
+            ):
                 warnings.append(
                     f"the CD-ROM drive is left empty: no reachable node has image {disc}"
                 )
@@ -149,6 +153,17 @@ def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
         yield (
             f"the VM's replicas on {', '.join(replica.node for replica in replicas)} are discarded"
         )
+
+
+def survivor_warnings(vm: VmRecord, restored_volumes: Collection[str]) -> tuple[str, ...]:
+    """Warn if the restore of a VM with a lost disk also overwrites disks that are not lost."""
+    lost = lost_disks(vm)
+    replaced = ["", *(disk.volume for disk in vm.spec.disks if disk.volume in restored_volumes)]
+    return tuple(
+        f"{f'volume {name}' if name else 'the root disk'} is not lost, but is replaced too"
+        for name in replaced
+        if lost and name not in lost
+    )
 
 
 def identity_warnings(old: Sequence[NicSpec], new: Sequence[NicSpec]) -> tuple[str, ...]:

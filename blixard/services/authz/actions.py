@@ -22,6 +22,7 @@ from blixard.model.offsite import PutOffsiteCopy
 from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import PurgeDeletedVm, UndeleteVm
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
@@ -372,6 +373,18 @@ def _purge_vm_actions(state: ClusterState, body: PurgeDeletedVm, called: str) ->
         yield Action("VmService/DeleteVm", resource_of(vm), implied=True)
 
 
+def _replace_lost_disk_actions(
+    state: ClusterState, body: ReplaceLostDisk, called: str
+) -> Iterator[Action]:
+    if (volume := state.volumes.get(body.volume)) is not None:
+        yield Action(called, resource_of(volume), implied=True)
+        yield Action("VolumeService/CreateVolume", resource_of(volume), implied=True)
+        yield Action("VolumeService/DeleteVolume", resource_of(volume), implied=True)
+    if vm := state.vm_by_volume(body.volume) if body.volume else state.vms.get(body.uuid):
+        yield Action(called, resource_of(vm), required=True)
+        yield Action("VmService/UpdateVm", resource_of(vm), implied=True)
+
+
 def _create_volume_actions(
     state: ClusterState, body: c.CreateVolume, called: str
 ) -> Iterator[Action]:
@@ -459,6 +472,7 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     RecoverVm: _failover_actions,
     DeleteOldDisk: _delete_old_disk_actions,
     c.RevertVm: _revert_vm_actions,
+    ReplaceLostDisk: _replace_lost_disk_actions,
     c.CreateVolume: _create_volume_actions,
     c.ChangeVolume: _change_volume_actions,
     c.DeleteVolume: _volume_action_builder("VolumeService/DeleteVolume"),

@@ -18,7 +18,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Manifest
 from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.operation import OperationKind
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
 from blixard.model.replicated.commands import POOL_RESTORES_LEVEL
@@ -72,6 +72,8 @@ class RestoreService:
         target = (
             ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
         )
+        if request.keep_volumes and (target is None or request.host_is_off):
+            raise invalid("keep_volumes", "requires replace, and a VM on a reachable node")
         ctx, backup, warnings, explanation = await select_backup(
             ctx, request.store, request.name, request.backup, overwrites=target
         )
@@ -116,6 +118,9 @@ class RestoreService:
             )
             labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
             spec = replace(spec, labels=labels)
+            if request.keep_volumes:
+                spec = replace(spec, disks=())
+                manifest = Manifest(backup, replace(manifest.body, volumes=()))
             _check_same_target(node_ctx, request, target)
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]

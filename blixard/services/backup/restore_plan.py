@@ -14,7 +14,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
-from blixard.model.vm import DesiredState, Power, VmSpec
+from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.pools import choose_pools
@@ -87,6 +87,10 @@ class RestorePlan:
             if fenced_vm is None
             else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=node_ctx.node))
         )
+        kept_disks: tuple[DiskSpec, ...] = ()
+        if local_vm is not None and self._request.keep_volumes:
+            kept_disks = local_vm.spec.disks
+            local_vm = replace(local_vm, spec=replace(local_vm.spec, disks=()))
         adapted = restores.adapt_spec(
             state,
             self.spec,
@@ -125,6 +129,9 @@ class RestorePlan:
             disk_bytes=self._body.root.size_bytes,
             spec=replace(
                 spec,
+                disks=kept_disks or spec.disks,
+                deletion_protection=spec.deletion_protection
+                or bool(old and old.spec.deletion_protection),
                 network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics),
             ),
             tenant=stored_tenant(self._tenant),
@@ -142,6 +149,8 @@ class RestorePlan:
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
+        if old is not None:
+            self.warnings += restores.survivor_warnings(old, names)
         if fenced_vm is not None:
             self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))
         return c.ImportVm(
@@ -149,7 +158,11 @@ class RestorePlan:
             vm=vm,
             volumes=tuple(
                 replace(
-                    volume, uuid=uuid, pool=pool or UNSET, file_location=new_location(state, pool)
+                    volume,
+                    uuid=uuid,
+                    pool=pool or UNSET,
+                    file_location=new_location(state, pool),
+                    deletion_protection=state.volumes.get(volume.name, volume).deletion_protection,
                 )
                 for volume, uuid, pool in volumes
             ),

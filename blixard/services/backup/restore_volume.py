@@ -1,7 +1,7 @@
 """Implements RestoreVmDisk, which restores one disk of a backup into a new volume.
 
-The VM is not touched, and need not exist. The volume's file is complete before the command that
-records the volume is proposed.
+The VM need not exist. If the requested name belongs to a lost volume, the new volume takes its
+place. The volume's file is complete before the command that records the volume is proposed.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from blixard.model.operation import OperationKind
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import Outcome
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
@@ -47,6 +48,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.views import records as views
 from blixard.state.pools.disks import new_location
+from blixard.state.vm.lost_disks import is_volume_lost
 
 
 class VolumeRestoreService:
@@ -110,6 +112,8 @@ class VolumeRestoreService:
         steps: RestoreSteps,
     ) -> Volume:
         node_ctx, pool = ctx.node_ctx, stored_pool_name(request.pool)
+        if (lost := _lost_volume(node_ctx, request.volume)) is not None and not request.pool:
+            pool = lost.location.pool
         if pool:
             ctx.check_level(c.POOL_RESTORES_LEVEL)
         async with node_ctx.backups.open_store(backup.store) as handle:
@@ -123,12 +127,7 @@ class VolumeRestoreService:
                 pool=pool or UNSET,
                 file_location=new_location(node_ctx.state, pool),
             )
-            if record.name in node_ctx.state_machine.state.volumes:
-                message = f"the volume name {record.name} is already in use: choose another name"
-                raise BlixardError(
-                    Code.ALREADY_EXISTS, message, field="volume", reason=Reason.NAME_IN_USE
-                )
-            planned_volume = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
+            planned_volume = ctx.dry_run(_command(ctx, record, backup)).volumes[record.name]
             writer = RestoreWriter(node_ctx, handle, body, steps.progress, [pool])
             await writer.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
@@ -164,8 +163,32 @@ async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> O
             backups=(backup.id,),
         )
     )
-    decision = Decision(body=c.CreateVolume(volume=record), memo=backup.id.encode())
-    return await ctx.commit(lambda _: decision)
+    memo = backup.id.encode()
+    return await ctx.commit(lambda _: Decision(body=_command(ctx, record, backup), memo=memo))
+
+
+def _lost_volume(node_ctx: NodeContext, name: str) -> VolumeRecord | None:
+    volume = node_ctx.state.volumes.get(name)
+    return volume if volume and is_volume_lost(volume, node_ctx.state.vm_by_volume(name)) else None
+
+
+def _command(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> c.Body:
+    """Return the command that creates the volume, or that puts it in the place of a lost volume."""
+    if record.name not in ctx.node_ctx.state_machine.state.volumes:
+        return c.CreateVolume(volume=record)
+    if (lost := _lost_volume(ctx.node_ctx, record.name)) is None:
+        message = f"the volume name {record.name} is already in use: choose another name"
+        raise BlixardError(Code.ALREADY_EXISTS, message, field="volume", reason=Reason.NAME_IN_USE)
+    for field, differs, requirement in (
+        ("node", lost.node != record.node, f"on node {lost.node}"),
+        ("pool", lost.location.pool != record.location.pool, "in its own pool"),
+        ("tenant", lost.tenant != ctx.new_owner(), f"for tenant {lost.owner}"),
+        ("disk", lost.size_mib < record.size_mib, f"from a disk of at most {lost.size_mib} MiB"),
+    ):
+        if differs:
+            message = f"the lost volume {lost.name} can be restored only {requirement}"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field=field)
+    return ReplaceLostDisk(uuid=lost.uuid, volume=lost.name, new_uuid=record.uuid, backup=backup.id)
 
 
 def _with_volume_tenant(

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import tzinfo
+from functools import cached_property
 
 from blixard.model.cluster import Member
 from blixard.model.requests import NodeObservations
 from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
 from blixard.state.scope import ScopedState
 
 PER_KIND_MAX = 100
@@ -40,6 +42,15 @@ class Facts:
     def tenants(self) -> frozenset[str] | None:
         """The tenants to which the caller is restricted, or None for an unrestricted caller."""
         return self.state.tenants if isinstance(self.state, ScopedState) else None
+
+    @cached_property
+    def available_images(self) -> frozenset[str]:
+        """The SHA-256 of each image of which a reachable node has an intact replica."""
+        return frozenset(
+            image.sha256
+            for image in self.state.images.values()
+            if not all(unreachable_since(self.state, node) for node in image.sources)
+        )
 
     def privileged(self, remedy: str) -> str:
         """Return a remedy that needs cluster-wide permissions, or its substitute for a tenant."""

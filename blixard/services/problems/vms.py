@@ -18,6 +18,7 @@ from blixard.model.vm import VmState
 from blixard.scheduler import faults
 from blixard.services.problems import vm_remedies as remedies
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
+from blixard.services.problems.lost_disks import image_remedy, loss_remedy, unavailable_images
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
@@ -26,6 +27,7 @@ from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import detached_volumes
 from blixard.state.vm.disk_damage import describe_damage, known_damage
+from blixard.state.vm.lost_disks import lost_disks, needs_base_image
 from blixard.state.vm.verification import describe_verification, is_verifying
 
 
@@ -94,10 +96,12 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
     elif _is_down(facts, vm):
         yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
-    elif vm.state is not VmState.CREATING:
+    elif vm.state is not VmState.CREATING and not lost_disks(vm):
         yield from _classify_working(facts, vm)
     if known_damage(vm):
-        yield ProblemKind.VM_DISK_DAMAGED
+        yield ProblemKind.VM_DISK_LOST if lost_disks(vm) else ProblemKind.VM_DISK_DAMAGED
+    elif not is_unreachable and unavailable_images(facts, vm):
+        yield ProblemKind.VM_IMAGE_UNAVAILABLE
     if any(replica.is_damaged for replica in vm.kept_standbys):
         yield ProblemKind.REPLICA_DAMAGED
 
@@ -138,7 +142,8 @@ def _outage(facts: Facts, vm: VmRecord) -> _Explanation:
     if vm.current_handover or (vm.recovering and not (fault or has_failed)):
         return _Explanation("is failing over", vm.report.message, wait)
     predicate = "has failed" if has_failed else f"cannot run on node {vm.node}"
-    return _Explanation(predicate, fault or vm.report.message, remedies.for_down_guest(facts, vm))
+    remedy = loss_remedy if lost_disks(vm) else remedies.for_down_guest
+    return _Explanation(predicate, fault or vm.report.message, remedy(facts, vm))
 
 
 def _lagging(facts: Facts, vm: VmRecord) -> _Explanation:
@@ -162,6 +167,21 @@ def _damaged_disk(facts: Facts, vm: VmRecord) -> _Explanation:
         f"has a damaged disk on {vm.node}",
         describe_damage(known_damage(vm)),
         remedies.for_damaged_disk(facts, vm),
+    )
+
+
+def _lost_disk(facts: Facts, vm: VmRecord) -> _Explanation:
+    detail = describe_damage(known_damage(vm))
+    return _Explanation(f"has lost a disk on {vm.node}", detail, loss_remedy(facts, vm))
+
+
+def _unavailable_image(facts: Facts, vm: VmRecord) -> _Explanation:
+    images = unavailable_images(facts, vm)
+    can_start = images == [vm.image] and not needs_base_image(facts.state, vm)
+    return _Explanation(
+        f"needs image {join_names(images)}, which no reachable node has",
+        "backups, clones and migrations need the image" if can_start else "the VM cannot start",
+        image_remedy(facts, vm),
     )
 
 
@@ -203,6 +223,8 @@ _KINDS: dict[ProblemKind, tuple[Severity, Callable[[Facts, VmRecord], _Explanati
     ProblemKind.HA_VM_DOWN: (Severity.CRITICAL, _outage),
     ProblemKind.VM_DOWN: (Severity.CRITICAL, _outage),
     ProblemKind.VM_UNREACHABLE: (Severity.CRITICAL, _outage),
+    ProblemKind.VM_DISK_LOST: (Severity.CRITICAL, _lost_disk),
+    ProblemKind.VM_IMAGE_UNAVAILABLE: (Severity.CRITICAL, _unavailable_image),
     ProblemKind.VM_DISK_DAMAGED: (Severity.CRITICAL, _damaged_disk),
     ProblemKind.REPLICA_DAMAGED: (Severity.WARNING, _damaged_replica),
     ProblemKind.REPLICATION_LAGGING: (Severity.WARNING, _lagging),

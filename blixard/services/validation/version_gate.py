@@ -20,6 +20,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.requests import CreateVmRequest
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
@@ -45,6 +46,7 @@ _FIELD_LEVELS = {
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
+    "keep_volumes": LOST_DISKS_LEVEL,
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,
     "pool": c.POOLS_LEVEL,

@@ -39,7 +39,7 @@ from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
 from blixard.state.replication import split_brains
-from blixard.state.vm import crashes, detached_volumes, disk_damage
+from blixard.state.vm import crashes, detached_volumes, disk_damage, lost_disks
 
 _EMPTY = VmSpec()
 _OMITTED_VALUES = {
@@ -62,6 +62,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         detached_volumes.describe(state, record),
         split_brain,
     )
+    lost = lost_disks.lost_disks(record)
     reported = VmStatus(
         state=record.state,
         message="; ".join(filter(None, (*messages, placement_violation(state, record)))),
@@ -79,6 +80,8 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         protection=replication_status(record, state, now_ms),
         ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
+        root_disk_lost="" in lost,
+        lost_volumes=tuple(filter(None, lost)),
     )
     if not (outage := unreachable_reason(state, record.node)):
         return reported
@@ -319,6 +322,7 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
         current_pool=record.location.pool,
         move_error=pools.move_error(pools.volume_disk(record)),
         deletion_protection=record.deletion_protection is True,
+        lost=lost_disks.is_volume_lost(record, attached_vm),
     )
 
 

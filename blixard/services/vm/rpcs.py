@@ -6,6 +6,7 @@ from blixard.model import requests as r
 from blixard.model.deleted_vm import RETENTION_SECONDS_MAX
 from blixard.model.errors import invalid
 from blixard.model.replicated.commands import VM_RETENTION_LEVEL
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.snapshots import DESCRIPTION_MAX
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
@@ -32,6 +33,7 @@ from blixard.services.validation.fields import (
     seconds,
 )
 from blixard.services.vm import deleted
+from blixard.services.vm.lost_disks import recreate_vm_disk
 from blixard.services.vm.service import VmService
 from blixard.services.vm.snapshots import SnapshotService
 from blixard.services.vm.start_without_quorum import start_vm_alone
@@ -137,6 +139,12 @@ RPCS = (
         level=VM_RETENTION_LEVEL,
     ),
     Rpc(r.PurgeDeletedVmRequest, deleted.purge_deleted_vm, _DELETED_VM, level=VM_RETENTION_LEVEL),
+    Rpc(
+        r.RecreateVmDiskRequest,
+        recreate_vm_disk,
+        {**NAME, "volume": optional(VM_NAME)},
+        level=LOST_DISKS_LEVEL,
+    ),
     Rpc(r.GetVmRetentionRequest, deleted.get_vm_retention),
     Rpc(
         r.SetVmRetentionRequest,

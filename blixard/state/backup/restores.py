@@ -11,7 +11,10 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeRecord
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -19,6 +22,7 @@ from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import clones, deletion_protection, generation_id, permits
+from blixard.state.vm.lost_disks import has_nothing_to_protect
 
 RuleResult = tuple[ClusterState, str]
 
@@ -29,9 +33,12 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
         return reason
     if vm.drill is not UNSET:
         return f"VM {vm.name} is the temporary VM of a restore drill"
-    if vm.state not in clones.OFF_STATES or vm.clone_of is not UNSET:
+    is_off = vm.state in clones.OFF_STATES or (
+        vm.state is VmState.CREATING and has_nothing_to_protect(state, vm)
+    )
+    if not is_off or vm.clone_of is not UNSET:
         return f"VM {vm.name} is {vm.state}: stop the VM before replacing its disks"
-    if vm.kept_snapshots:
+    if vm.kept_snapshots and not has_nothing_to_protect(state, vm):
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         return (
             f"VM {vm.name} has the snapshots {names}, which would be lost with its disks: delete "
@@ -103,7 +110,9 @@ def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
     if old is not None:
         attached = (state.volumes.get(disk.volume) for disk in old.spec.disks)
         replaced = (volume for volume in attached if volume and volume.uuid in restoring.volumes)
-        deletion_protection.check([old, *replaced], "replace")
+        records: list[VmRecord | VolumeRecord] = [old, *replaced]
+        intact = (record for record in records if not has_nothing_to_protect(state, record))
+        deletion_protection.check(intact, "replace")
     if restoring.host_is_off is True:
         return _fence_and_remove(state, old, body, restoring)
     if old is None or (old.revision, old.node) != (restoring.revision, body.vm.node):
@@ -173,6 +182,8 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
 def finish_restore(state: ClusterState, command: c.Command, body: VmRestored) -> RuleResult:
     """Record that a restored VM has its files."""
     vm = permits.require_vm(state, body.uuid)
+    if command.level >= LOST_DISKS_LEVEL:
+        vm = replace(vm, root_disk_created=True)
     return vm_table.put(state, replace(vm, restoring=UNSET)), vm.uuid
 
 

@@ -15,6 +15,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.lost_disks import lost_disks
 from blixard.state.vm.verification import is_verifying
 
 
@@ -46,7 +47,7 @@ def _disks_point(state: ClusterState, vm: VmRecord, now_ms: int) -> RecoveryPoin
     elif is_verifying(vm):
         verdict = PointVerdict.SOURCE_UNVERIFIED
     # A risk that the verdict does not explain, such as a failed VM, may be a missing file.
-    is_missing = bool(risk) and verdict.is_good
+    is_missing = bool(lost_disks(vm)) or (bool(risk) and verdict.is_good)
     return RecoveryPoint(
         kind=PointKind.DISKS,
         node=vm.node,

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeState
@@ -213,6 +214,8 @@ def finish_clone(
     """Record that a clone has its disks, which lifts the restrictions on its source."""
     vm = permits.require_vm(state, body.uuid)
     state = release_cloned_volumes(state, vm, deleting=False)
+    if command.level >= LOST_DISKS_LEVEL:
+        vm = replace(vm, root_disk_created=True)
     return vm_table.put(state, replace(vm, clone_of=UNSET, cloning=UNSET)), vm.uuid
 
 

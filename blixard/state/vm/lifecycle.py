@@ -15,6 +15,7 @@ from blixard.model.errors import Code, Reason
 from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
@@ -37,6 +38,7 @@ from blixard.state.vm import (
     forwards,
     generation_id,
     live_changes,
+    lost_disks,
     permits,
     retention,
     tenant_transfer,
@@ -320,6 +322,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
     reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
+    if command.level >= LOST_DISKS_LEVEL:
+        reported = lost_disks.with_creation_tracked(vm, reported)
     if vm.awaited_addresses:
         reported = live_changes.with_awaited_addresses(reported, vm.awaited_addresses)
     return vm_table.put(state, reported), vm.uuid

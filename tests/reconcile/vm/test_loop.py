@@ -115,7 +115,7 @@ async def test_externally_undefined_domain_is_defined_again(node: InProcessNode)
     await node.apply(image="tiny", state=STARTED)
     await wait_settled(node, VmState.RUNNING)
     record = node.vm("web1")
-    await node.backend.undefine(record.uuid, str(node.root / "vms" / record.uuid))
+    await node.backend.undefine_keeping_files(record.uuid, str(node.root / "vms" / record.uuid))
     await node.wait_called("define", 2)
     await wait_settled(node, VmState.STOPPED)
 

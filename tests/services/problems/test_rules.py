@@ -25,7 +25,7 @@ from blixard.model.placement import CordonRecord, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.problem import ProblemKind, Severity
 from blixard.model.replicated.commands import PutPlatform
-from blixard.model.replicated.disk_damage import DiskDamageRecord
+from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
@@ -39,7 +39,7 @@ from blixard.model.transport import PathKind, RelayConnection
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
-from blixard.model.volume import VolumeRecord
+from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.scheduler.backup.offsite import OVERDUE_MS
 from blixard.services.problems.certificates import DAY_MS
 from blixard.services.problems.facts import PER_KIND_MAX
@@ -99,6 +99,15 @@ def add_unreplicated_volume(world: World) -> None:
 
 def damage_image(world: World) -> None:
     world.put("images", "tiny:1", replace(world.state.images["tiny:1"], damaged=("n2",)))
+
+
+def lose_root_disk(world: World) -> None:
+    world.change_vm(disk_damage=(DiskDamageRecord("", MISSING),))
+
+
+def lose_image(world: World) -> None:
+    world.put("images", "tiny:1", replace(world.state.images["tiny:1"], holders=("n3",)))
+    world.lose("n3")
 
 
 def lose(node: str) -> Step:
@@ -219,6 +228,15 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_down", "vm/web", "vm resume web", [without_ha, report(state=VmState.PAUSED), DISK_ERROR]),
     ("vm_disk_damaged", "vm/web", "'blixard vm recover web'", [DAMAGED]),
     ("vm_disk_damaged", "vm/web", "backup restore", [DAMAGED, NO_REPLICA]),
+    ("vm_disk_lost", "vm/web", "'blixard vm recover web'", [lose_root_disk]),
+    ("vm_disk_lost", "vm/web", "bring back n2", [lose_root_disk, lose("n2")]),
+    ("vm_disk_lost", "vm/web", "restore web --replace'", [lose_root_disk, NO_REPLICA]),
+    ("vm_disk_lost", "vm/web", "--keep-volumes",
+     [lose_root_disk, NO_REPLICA, add_unreplicated_volume]),
+    ("volume_lost", "volume/data", "volume delete data",
+     [put("volumes", "data", VolumeRecord("data", "d", "n1", 1, report=VolumeReport(lost=True)))]),
+    ("vm_image_unavailable", "vm/web", "bring back n3",
+     [lose_image, report(state=VmState.CREATING)]),
     ("replica_damaged", "vm/web", "storage of n2",
      [vm(standbys=(StandbyRecord(node="n2", error=standby.DAMAGED),))]),
     ("replication_lagging", "vm/web", "bring back n2", [lose("n2")]),

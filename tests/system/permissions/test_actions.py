@@ -168,6 +168,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
     "ClusterService/SetRestorePause",
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
+    "VmService/RecreateVmDisk",
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),

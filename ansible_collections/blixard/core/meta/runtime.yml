@@ -54,6 +54,7 @@ action_groups:
     - blixard_vm_info
     - blixard_vm_migrate
     - blixard_vm_recover
+    - blixard_vm_recreate_disk
     - blixard_vm_retention
     - blixard_vm_snapshot
     - blixard_vms
@@ -165,6 +166,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_migrate
     vm_recover:
       redirect: blixard.core.blixard_vm_recover
+    vm_recreate_disk:
+      redirect: blixard.core.blixard_vm_recreate_disk
     vm_retention:
       redirect: blixard.core.blixard_vm_retention
     vm_snapshot:
@@ -278,6 +281,8 @@ plugin_routing:
       redirect: blixard.core.blixard_vm_migrate
     vm_recover:
       redirect: blixard.core.blixard_vm_recover
+    vm_recreate_disk:
+      redirect: blixard.core.blixard_vm_recreate_disk
     vm_retention:
       redirect: blixard.core.blixard_vm_retention
     vm_snapshot:

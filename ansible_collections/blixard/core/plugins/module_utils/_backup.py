@@ -30,6 +30,7 @@ _OPTIONS_BY_STATE = {
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
+        "keep_volumes",
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels", "detach"),
     ),
     "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant", "detach"),
@@ -332,6 +333,8 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
             new_labels=string_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or []
         )
     request.update(_pool_field(params))
+    if params["keep_volumes"]:  # Older daemons refuse the field.
+        request["keep_volumes"] = True
     request["power"] = "running" if params["start"] else "stopped"
     if params["detach"] and not check_mode:
         return _detached_restore(client, "VmService/RestoreVm", request, f"vm {name}")
@@ -376,7 +379,8 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     try:
         volume = client.call("VolumeService/GetVolume", {"name": name})["volume"]
         require_owner(f"volume {name}", volume, params["tenant"])
-        return {"changed": False, "volume": volume, "msg": f"volume {name} already exists and was not changed"}
+        if not volume.get("lost"):
+            return {"changed": False, "volume": volume, "msg": f"volume {name} already exists and was not changed"}
     except ApiError as error:
         if error.code != "not_found":
             raise

@@ -32,6 +32,8 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "disk_damage": "",
             "ha": None,
             "crash_restarts": 0,
+            "root_disk_lost": False,
+            "lost_volumes": [],
             "streaming": False,
             "pool": "",
             "pending_changes": [],

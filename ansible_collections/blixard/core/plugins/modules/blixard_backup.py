@@ -102,6 +102,13 @@ options:
       no longer exist.
     type: bool
     default: false
+  keep_volumes:
+    description:
+      - With O(replace), restore no volume. The VM keeps its current volumes and their data.
+      - To restore a lost volume in place, use O(state=disk_restored) with its name in O(new_volume).
+    type: bool
+    default: false
+    version_added: "0.17.0"
   without_user_data:
     description: >-
       Restore the VM without its user data, for example on a cluster that lacks the key to decrypt

@@ -532,6 +532,8 @@ vm:
         message: ""
       ha: {state: protected, armed: true, target: demo2, loss_seconds: 12, max_loss_seconds: 150, message: ""}
       crash_restarts: 0
+      root_disk_lost: false
+      lost_volumes: []
       streaming: false
     node: demo1
     power: running

@@ -1,0 +1,34 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Recreates lost disks, and lists and adopts orphaned disks."""
+
+from __future__ import annotations
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
+
+
+def recreate(client: Client, params: dict, check_mode: bool) -> dict:
+    """Replace a disk with a blank disk if it is lost, and return the task result."""
+    name, volume = params["name"], params["volume"] or ""
+    reply = client.call("VmService/RecreateVmDisk", {"name": name, "volume": volume, "dry_run": check_mode})
+    subject = f"volume {volume}" if volume else f"the root disk of VM {name}"
+    before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
+    result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])
+    status = reply["vm"]["status"]
+    if status["root_disk_lost"] or status["lost_volumes"]:  # The node cannot define the VM yet.
+        return result
+    return _with_defined_vm(client, params, result, check_mode)
+
+
+def _with_defined_vm(client: Client, params: dict, result: dict, check_mode: bool) -> dict:
+    if check_mode or not (result["changed"] and params["wait"]):
+        return result
+    try:
+        return dict(result, vm=wait_until(client, params, "defined"))
+    except ApiError as error:
+        raise error.with_partial(result)

@@ -1,0 +1,21 @@
+"""The command that replaces a lost disk."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+
+LOST_DISKS_LEVEL = 21
+
+
+class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
+    """Gives up the lost root disk of the VM `uuid`, or the lost `volume` with that UUID.
+
+    The disk's node then creates a blank disk. A volume gets `new_uuid`, so that no backup or
+    replica takes the new data for a continuation of the old. If `backup` is set, the node has
+    already restored the volume's new file from that backup.
+    """
+
+    uuid: str
+    volume: str = ""
+    new_uuid: str = ""
+    backup: str = ""

@@ -1,0 +1,111 @@
+"""Looks for the disks of a VM whose guest is off, and records which of them are lost."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Observation
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.replicated.commands import ReportVolume
+from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeState
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.disk_checks import report_damage
+from blixard.reconcile.vm.plan import is_off
+from blixard.reconcile.vm.pool_files import disk_exists
+from blixard.state.pools.disks import StoredDisk, disks_of
+from blixard.state.vm.lost_disks import has_had_root_disk, lost_disks
+
+RECHECK_SECONDS = 600.0
+"""How often the disks of an idle VM are looked for. In an RBD pool, each look starts a process."""
+
+
+class DiskPresence:
+    """Checks the disks of one VM for its worker."""
+
+    def __init__(self, ports: ReconcilePorts) -> None:
+        self._ports = ports
+        self._checked_revision = 0
+        self._recheck_at = 0.0
+        self._is_new = False
+
+    def root_disk_must_exist(self, vm: VmRecord) -> bool:
+        """Return whether the node may not create the VM's root disk."""
+        # Before LOST_DISKS_LEVEL, only this worker knows that a failed VM never got its disk.
+        is_unrecorded = vm.report.state is VmState.FAILED and vm.root_disk_created is UNSET
+        self._is_new = not has_had_root_disk(vm) or (self._is_new and is_unrecorded)
+        return not self._is_new
+
+    async def refresh(self, vm: VmRecord, observed: Observation | None) -> bool:
+        """Update the recorded losses if a check is due. Return whether they have changed.
+
+        A running guest still has a deleted file open, and a backup can still save its data.
+        """
+        if observed is not None:
+            self._is_new = False
+        is_on = observed is not None and not is_off(observed)
+        if (
+            vm.deleting
+            or vm.recovering
+            or vm.restoring
+            or vm.clone_of
+            or (is_on and not lost_disks(vm))
+        ):
+            self._recheck_at = 0.0
+            return False
+        is_checked = vm.revision == self._checked_revision and time.monotonic() < self._recheck_at
+        if is_checked and observed is not None and not lost_disks(vm):
+            return False
+        with suppress(BlixardError):  # An unavailable pool proves no loss, and is reported itself.
+            await self._record(vm, await self._find_missing(vm))
+            self._checked_revision = vm.revision
+            self._recheck_at = time.monotonic() + RECHECK_SECONDS
+        return self._ports.state().vms.get(vm.uuid, vm).disk_damage != vm.disk_damage
+
+    async def require_all(self, vm: VmRecord) -> None:
+        """Raise FAILED_PRECONDITION with the reason DISK_LOST if a disk is missing."""
+        if not (missing := await self._find_missing(vm)):
+            return
+        self._recheck_at = 0.0
+        disk, path = missing[0], self._ports.pools.paths.disk(missing[0])
+        subject = f"volume {disk.name}: the file" if disk.ref.volume else "the VM's disk"
+        remedy = "put the disk back, or see 'blixard status' for how to replace it"
+        if vm.has_copy:
+            remedy = f"run blixard vm recover {vm.name} to start the VM from its replica"
+        message = f"{subject} {path} is missing: {remedy}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
+
+    async def _find_missing(self, vm: VmRecord) -> list[StoredDisk]:
+        ports, state = self._ports, self._ports.state()
+        root, *volumes = disks_of(state, vm)
+        disks = [root] if self.root_disk_must_exist(vm) else []
+        disks += (volume for volume in volumes if state.volumes[volume.name].made)
+        await ports.pools.require(disks)
+        missing = [disk for disk in disks if not await disk_exists(ports, disk)]
+        # A pool may have been unmounted meanwhile, or another node may have moved a shared disk.
+        await ports.pools.require_own(missing)
+        return missing
+
+    async def _record(self, vm: VmRecord, missing: list[StoredDisk]) -> None:
+        ports, names = self._ports, tuple(disk.ref.volume for disk in missing)
+        recorded = vm.disk_damage or ()
+        if names == tuple(damage.volume for damage in recorded if damage.problem == MISSING):
+            return
+        other = (d for d in recorded if d.problem != MISSING and d.volume not in names)
+        lost = (DiskDamageRecord(volume=name, problem=MISSING) for name in names)
+        # The volume's own report keeps the loss after a detach, and wakes the volume's worker.
+        for disk in (
+            disks_of(ports.state(), vm)[1:] if ports.state().level >= LOST_DISKS_LEVEL else ()
+        ):
+            volume, is_lost = ports.state().volumes.get(disk.name), disk in missing
+            if volume is not None and bool(volume.report.lost) != is_lost:
+                report = replace(volume.report, state=VolumeState.FAILED, lost=is_lost or UNSET)
+                await ports.propose(ReportVolume(name=disk.name, uuid=disk.ref.uuid, report=report))
+        await report_damage(ports, vm, (*lost, *other))

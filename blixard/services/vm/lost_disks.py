@@ -1,0 +1,39 @@
+"""Implements RecreateVmDisk, which replaces a lost disk with a blank disk."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
+from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.generated_values import generate_uuid
+from blixard.services.views import records as views
+from blixard.state.cluster import ClusterState
+from blixard.state.vm.lost_disks import is_volume_lost, lost_disks
+
+
+async def recreate_vm_disk(
+    ctx: CallContext, request: r.RecreateVmDiskRequest
+) -> r.RecreateVmDiskReply:
+    """Request a blank disk if the disk is lost, and otherwise change nothing."""
+    node_ctx = ctx.node_ctx
+
+    def decide(state: ClusterState) -> Decision:
+        vm = node_ctx.vm(request.name)
+        if not request.volume:
+            return Decision(body=ReplaceLostDisk(uuid=vm.uuid) if "" in lost_disks(vm) else None)
+        if all(disk.volume != request.volume for disk in vm.spec.disks):
+            message = f"VM {vm.name} has no volume {request.volume}"
+            raise BlixardError(Code.NOT_FOUND, message, field="volume")
+        volume, new_uuid = state.volumes[request.volume], generate_uuid(node_ctx.random)
+        body = ReplaceLostDisk(uuid=volume.uuid, volume=volume.name, new_uuid=new_uuid)
+        return Decision(body=body if is_volume_lost(volume, vm) else None)
+
+    if request.dry_run:
+        ctx.dry_run(planned := decide(node_ctx.state).body)
+        changed = planned is not None
+    else:
+        changed = await ctx.commit(decide) is not None
+    return r.RecreateVmDiskReply(
+        changed=changed, vm=views.vm(node_ctx.vm(request.name), node_ctx.state)
+    )
