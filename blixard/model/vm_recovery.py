@@ -18,6 +18,10 @@ RECOVERY_LEVEL = 12
 """Feature level that adds failover and the records of old disks."""
 FAILOVER_CLEANUP_LEVEL = 19
 """Feature level from which a failover records detached volumes, and can finish a deletion."""
+OLD_DISK_RETURN_LEVEL = 21
+"""Feature level from which a VM can return to an old disk."""
+RETAINED_DAMAGE_LEVEL = 21
+"""Feature level from which a deleted VM keeps all that is known about damage to its disks."""
 
 
 class RecoveryRecord(Value, frozen=True):
@@ -32,6 +36,9 @@ class RecoveryRecord(Value, frozen=True):
     `verification` is UNSET unless the replica was promoted before all its data was verified.
 
     `detached_volumes` maps the name of each volume that a failover had to detach to its UUID.
+
+    `old_disk` is the ID of the old disk that the VM has returned to; UNSET for any other failover.
+    `awaits_old_disk` is True until the node has put that disk's files back, and otherwise UNSET.
     """
 
     source: str
@@ -41,6 +48,8 @@ class RecoveryRecord(Value, frozen=True):
     awaits_takeover: bool | UnsetType = UNSET
     detached_volumes: dict[str, str] | UnsetType = UNSET
     verification: VerificationRecord | UnsetType = UNSET
+    old_disk: str | UnsetType = UNSET
+    awaits_old_disk: bool | UnsetType = UNSET
 
 
 class VmRecovery(Value, frozen=True):
@@ -50,7 +59,7 @@ class VmRecovery(Value, frozen=True):
     means that the guest is started on the target. `off_since` means that the guest has not run
     since `copy_at_ms`, as confirmed by the VM's node. The guest has then written nothing that the
     replica lacks. `from_pool` means that the VM keeps its disks on shared pools, and loses only
-    unflushed writes.
+    unflushed writes. `old_disk` is set if the VM returns to that old disk instead of a replica.
     """
 
     name: str = ""
@@ -62,6 +71,7 @@ class VmRecovery(Value, frozen=True):
     notes: tuple[str, ...] = ()
     off_since: bool = False
     from_pool: bool = False
+    old_disk: str = ""
 
 
 class OldDiskState(StrEnum):
@@ -71,6 +81,20 @@ class OldDiskState(StrEnum):
     KEPT = "kept"
     DELETING = "deleting"
     REMOVED = "removed"  # its node was removed from the cluster; undone if the node rejoins
+
+
+class OldDiskOrigin(Value, frozen=True):
+    """What was known about a VM's disks when they became an old disk.
+
+    :param data_at_ms: the latest time at which the guest can have written to the disks.
+    :param pools: the local pool of each disk, by volume name. The root disk's name is ''.
+    :param verification: the result of a verification that found damage or did not finish.
+    """
+
+    data_at_ms: int
+    pools: dict[str, str]
+    is_damaged: bool = False
+    verification: VerificationRecord | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):
@@ -84,6 +108,9 @@ class OldDiskRecord(Value, frozen=True):
     domain, and even a running guest. `split_brain_at_ms` is when the node reported that this guest
     was still running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
     `handed_over` is True if the node had ended the guest before the failover; otherwise UNSET.
+
+    `data_lost` is True if the deletion may remove the VM's best copy; otherwise UNSET. That field
+    and `origin` are always UNSET before OLD_DISK_RETURN_LEVEL.
     """
 
     id: str
@@ -98,6 +125,18 @@ class OldDiskRecord(Value, frozen=True):
     tenant: str | UnsetType = UNSET
     split_brain_at_ms: int | UnsetType = UNSET
     handed_over: bool | UnsetType = UNSET
+    origin: OldDiskOrigin | UnsetType = UNSET
+    data_lost: bool | UnsetType = UNSET
+
+    @property
+    def data_at_ms(self) -> int:
+        """The time of the disk's data, not counting the writes of a split brain."""
+        return self.origin.data_at_ms if self.origin else self.at_ms
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the disks were known to be damaged when the VM left them."""
+        return bool(self.origin and self.origin.is_damaged)
 
     @property
     def owner(self) -> str:
@@ -160,6 +199,21 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     expired_renewal: int | UnsetType = UNSET
 
 
+class ReturnToOldDisk(Value, frozen=True, tag="return_to_old_disk"):
+    """Assigns a VM and its run permit to the node of one of its old disks.
+
+    `host_is_off` and `forced` are as in `RecoverVm`. Without `host_is_off`, the VM's node must have
+    confirmed at `expect_revision` that the guest is off. `starts` requests a start on the old disk.
+    """
+
+    uuid: str
+    expect_revision: int
+    old_disk: str
+    starts: bool
+    host_is_off: bool = False
+    forced: bool = False
+
+
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
     """Reports that a replica was promoted to be the VM's disks.
 
@@ -189,6 +243,7 @@ class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):
 
 
 class DeleteOldDisk(Value, frozen=True, tag="delete_old_disk"):
-    """Requests the deletion of an old disk."""
+    """Requests the deletion of an old disk. `data_lost` is as in `OldDiskRecord`."""
 
     id: str
+    data_lost: bool | UnsetType = UNSET

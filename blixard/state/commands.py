@@ -42,6 +42,7 @@ from blixard.state import (
     feature_levels,
     liveness,
     notifications,
+    old_disk_return,
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
@@ -489,6 +490,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.vm_resource,
         failover.audit_fields,
         level=recovery.RECOVERY_LEVEL,
+    ),
+    recovery.ReturnToOldDisk: CommandSpec(
+        old_disk_return.return_to_old_disk,
+        audit_descriptions.vm_resource,
+        old_disk_return.audit_fields,
+        level=recovery.OLD_DISK_RETURN_LEVEL,
     ),
     recovery.FinishRecovery: CommandSpec(
         failover.finish,

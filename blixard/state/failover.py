@@ -382,7 +382,8 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
         raise Refused(
             Code.CONFLICT, f"VM {vm.name} is not waiting for the promotion of that replica"
         )
-    done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
+    done = replace(vm.recovery, copy_at_ms=body.copy_at_ms, awaits_old_disk=UNSET)
+    state = old_disks.after_return(state, vm)
     if done.awaits_takeover is True:
         done = replace(done, awaits_takeover=False)
     if body.unverified_bytes is not UNSET:

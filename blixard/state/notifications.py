@@ -200,6 +200,12 @@ def with_failover(state: ClusterState, old: VmRecord) -> ClusterState:
         node=node,
         tenant=old.owner,
     )
+    if old_disk := state.vms[old.uuid].returning_to:
+        event = replace(
+            event,
+            summary=f"VM {old.name} has returned to old disk {old_disk} on {node}",
+            detail=f"the VM continues without the later writes, which stay on {old.node}",
+        )
     return raise_event(_with_announced(state, announced), event)
 
 

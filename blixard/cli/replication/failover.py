@@ -28,7 +28,7 @@ from blixard.model.vm_recovery import OldDisk
     "vm recover",
     option_groups={
         "Failed node options": "--from --all --host-is-off",
-        "Target options": "--node --force",
+        "Target options": "--node --old-disk --force",
     },
 )
 async def recover(
@@ -45,6 +45,15 @@ async def recover(
             help="Fail over to this node. Default: the node with the newest replica, or the least "
             "used node of a shared pool.",
             autocompletion=node_names,
+        ),
+    ] = "",
+    old_disk: Annotated[
+        str,
+        typer.Option(
+            "--old-disk",
+            metavar="ID",
+            help="Return the VM to this old disk, from 'blixard vm old-disk list'. The disks that "
+            "the VM leaves become an old disk.",
         ),
     ] = "",
     host_is_off: Annotated[
@@ -72,7 +81,7 @@ async def recover(
         typer.Option(
             "--force",
             help="Fail over even if that violates the VM's placement rules, or the replica's "
-            "node is cordoned.",
+            "node is cordoned. With --old-disk, also accept the risks that the refusal names.",
         ),
     ] = False,
     dry_run: Annotated[
@@ -95,7 +104,7 @@ async def recover(
 
     Any other VM needs a replica ('blixard vm update NAME --copies 1', beforehand), and loses the
     writes after the last replication. Any disks that remain on the old host are kept: see 'blixard
-    vm old-disk list'.
+    vm old-disk list'. With --old-disk, the VM returns to such a disk, even from a healthy node.
 
     For a VM with neither a shared pool nor a replica, use 'blixard vm backup restore'. For a VM on
     a healthy node, use 'blixard vm migrate'. See docs/guides/replication.md.
@@ -103,11 +112,14 @@ async def recover(
     Examples:
         blixard vm recover web1 --dry-run
         blixard vm recover --all --from node2 --host-is-off
+        blixard vm recover web1 --old-disk 5f3a9c01
     """
     if bool(names) == all_:
         raise typer.BadParameter("give either VM names or --all", param_hint="NAME")
     if all_ and not from_node:
         raise typer.BadParameter("name the failed node with --from", param_hint="--all")
+    if old_disk and len(names or ()) != 1:
+        raise typer.BadParameter("give the name of one VM", param_hint="--old-disk")
     for name in names or ():
         vm_name(name, "name")
     names = names or await _list_vm_names(session, from_node)
@@ -117,7 +129,13 @@ async def recover(
 
     async def recover_vm(name: str) -> RecoverVmReply:
         reply = await session.client.recover_vm(
-            name, node, from_node=from_node, host_is_off=host_is_off, force=force, dry_run=dry_run
+            name,
+            node,
+            from_node=from_node,
+            host_is_off=host_is_off,
+            force=force,
+            dry_run=dry_run,
+            old_disk=old_disk,
         )
         if reply.vm is None or reply.recovery is None:
             return reply
@@ -166,6 +184,8 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     replica = f"its replica of {format_time(failover.copy_at_ms)}"
     if failover.from_pool:
         replica = "its disks on a shared pool"
+    if failover.old_disk:
+        replica = f"old disk {failover.old_disk} of {format_time(failover.copy_at_ms)}"
     if not reply.changed:
         return (
             f"{failover.name} has already failed over to {failover.target}, from {replica}: "
@@ -176,6 +196,8 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
         lost = f"{replica}: the VM has been stopped since then, so no data is lost"
     if failover.from_pool:
         lost = replica
+    if failover.old_disk:
+        lost = f"{replica}, {age} old: any later writes stay in an old disk on {failover.source}"
     if dry_run:
         return f"{failover.name} would fail over to {failover.target} from {lost}"
     return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"
@@ -229,6 +251,13 @@ async def delete(
     ids: Annotated[
         list[str], typer.Argument(metavar="ID", help="IDs from 'blixard vm old-disk list'.")
     ],
+    data_lost: Annotated[
+        bool,
+        typer.Option(
+            "--data-lost",
+            help="Delete an old disk even if it is the best reachable copy of its VM.",
+        ),
+    ] = False,
 ) -> None:
     """Delete old disks.
 
@@ -244,7 +273,10 @@ async def delete(
 
     if missing := await missing_names(ids, known_ids):
         raise BlixardError(Code.NOT_FOUND, f"there is no old disk {', '.join(missing)}", field="id")
-    pending = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
+    pending = {
+        key: await session.client.delete_old_disk(key, data_lost=data_lost)
+        for key in dict.fromkeys(ids)
+    }
     session.show_result(
         [{"id": key, "deleted": disk is None} for key, disk in pending.items()],
         *(

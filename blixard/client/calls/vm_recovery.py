@@ -26,6 +26,7 @@ class VmRecoveryCalls(Calls):
         host_is_off: bool = False,
         force: bool = False,
         dry_run: bool = False,
+        old_disk: str = "",
     ) -> r.RecoverVmReply:
         """Fail a VM over to its replica on `node`, or to its newest replica.
 
@@ -37,6 +38,8 @@ class VmRecoveryCalls(Calls):
             running, the VM will run twice (split brain).
         :param force: override the VM's placement constraints.
         :param dry_run: only report what would be done, and which data would be lost.
+        :param old_disk: the ID of an old disk to use instead of a replica. A reachable node first
+            shuts the guest down. The disks that the VM leaves become an old disk.
         """
         request = r.RecoverVmRequest(
             name=name,
@@ -45,6 +48,7 @@ class VmRecoveryCalls(Calls):
             host_is_off=host_is_off,
             force=force,
             dry_run=dry_run,
+            old_disk=old_disk,
         )
         time_limit = max(self._timeout, _FAILOVER_SECONDS)
         return await self._unary(request, r.RecoverVmReply, timeout_seconds=time_limit)
@@ -56,10 +60,12 @@ class VmRecoveryCalls(Calls):
         request = r.ListOldDisksRequest(name=name, node=node, tenant=tenant)
         return (await self._unary(request, r.ListOldDisksReply)).old_disks
 
-    async def delete_old_disk(self, old_disk_id: str) -> OldDisk | None:
+    async def delete_old_disk(self, old_disk_id: str, *, data_lost: bool = False) -> OldDisk | None:
         """Delete an old disk permanently.
 
         Return the disk's record if the deletion is still pending on its node, and otherwise None.
+
+        :param data_lost: delete the disk even if it is its VM's best reachable recovery point.
         """
-        request = r.DeleteOldDiskRequest(id=old_disk_id)
+        request = r.DeleteOldDiskRequest(id=old_disk_id, data_lost=data_lost)
         return (await self._unary(request, r.DeleteOldDiskReply)).old_disk

@@ -167,6 +167,9 @@ class CheckpointBackend(Protocol):
         No data is read. Any other checkpoints in the files are deleted.
         """
 
+    async def clear_history(self, paths: Sequence[str]) -> None:
+        """Durably delete all checkpoints and snapshots in disk files that no domain uses."""
+
     async def chains(self, uuid: str) -> frozenset[str]:
         """Return the chains for which the domain has checkpoints."""
 

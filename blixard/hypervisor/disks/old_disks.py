@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.host import streaming_disk
 from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
 from blixard.hypervisor.host.layout import Layout, VmFiles
+from blixard.model.errors import BlixardError, Code
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
@@ -45,7 +47,7 @@ def set_aside(
             for volume, name in volumes.items():
                 if layout.volume(volume).exists():
                     make_directory(volume_directory)
-                    _rename(layout.volume(volume), volume_directory / f"{name}.qcow2")
+                    _rename(layout.volume(volume), kept_path(layout, key, name))
             files += [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
         paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
         if not paths:
@@ -55,11 +57,75 @@ def set_aside(
         return OldDisks(paths, sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES)
 
 
+class ReturningDisk(NamedTuple):
+    """A disk to put back, in the layout of its pool.
+
+    For the root disk, `uuid` is the VM's UUID and `volume` is ''.
+    """
+
+    layout: Layout
+    uuid: str
+    volume: str
+
+    @property
+    def path(self) -> Path:
+        """The path at which the VM uses the disk."""
+        return self.layout.volume(self.uuid) if self.volume else self.layout.root_disk(self.uuid)
+
+
+def kept_path(layout: Layout, key: str, volume: str) -> Path:
+    """Return the path that `set_aside` gives to a volume, or to the root disk if `volume` is ''."""
+    vm_directory, volume_directory = layout.old_disk_directories(key)
+    return volume_directory / f"{volume}.qcow2" if volume else VmFiles(vm_directory).disk
+
+
+def put_back(
+    layouts: Sequence[Layout], key: str, files: VmFiles, disks: Sequence[ReturningDisk]
+) -> None:
+    """Durably undo `set_aside` for the `disks`. Other volumes stay in the old disk.
+
+    After a crash, either this function or `set_aside` with the same key completes the work.
+
+    :param layouts: the data directory, and the pools that hold files of the old disk.
+    """
+    with file_errors("putting the old disks back"):
+        for disk in disks:
+            kept = kept_path(disk.layout, key, disk.volume)
+            if not (kept.exists() or disk.path.exists()):
+                raise BlixardError(Code.FAILED_PRECONDITION, f"the file {kept} is missing")
+        for disk in disks:
+            if disk.volume:
+                _rename(kept_path(disk.layout, key, disk.volume), disk.path)
+            else:
+                for layout in (disk.layout, layouts[0]):
+                    _rename(layout.old_disk_directories(key)[0], layout.vm(disk.uuid).directory)
+        _discard_interrupted_work(files)
+        # Any other file of these disks is the unused copy of an interrupted move between pools.
+        for layout in layouts:
+            vm_directory, volume_directory = layout.old_disk_directories(key)
+            remove_directory(vm_directory)
+            for disk in disks:
+                kept_path(layout, key, disk.volume).unlink(missing_ok=True)
+            if not any(volume_directory.glob("*")):
+                remove_directory(volume_directory)
+
+
+def _discard_interrupted_work(files: VmFiles) -> None:
+    """Remove the files that refer to the domain and the snapshots of the VM's earlier stay."""
+    make_directory(files.directory)
+    streaming_disk.discard_copy(files)
+    streaming_disk.commit(files)
+    unused_root = {VmFiles(files.directory).disk} - {files.disk}
+    notes = files.move_note, files.rollback_note, files.snapshot_note, files.switch_note
+    for path in (*unused_root, *notes, files.switch_scratch, *files.snapshot_states()):
+        path.unlink(missing_ok=True)
+    sync_directory(files.directory)
+
+
 def identify(key: str, paths: Sequence[str], volumes: Mapping[str, str]) -> dict[str, Path]:
     """Return the `paths` from `set_aside` by volume UUID. The root disk has the key ''."""
-    vm_directory, volume_directory = Layout(Path()).old_disk_directories(key)
-    endings = {"": VmFiles(vm_directory).disk}
-    endings |= {volume: volume_directory / f"{name}.qcow2" for volume, name in volumes.items()}
+    names = {"": "", **volumes}
+    endings = {volume: kept_path(Layout(Path()), key, name) for volume, name in names.items()}
     return {
         volume: Path(path)
         for volume, ending in endings.items()

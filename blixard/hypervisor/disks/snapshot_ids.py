@@ -39,15 +39,25 @@ def release_id(path: Path, name: str) -> None:
     """
     flags = os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC
     with file_errors(f"changing {path}"), closing_fd(os.open(path, flags)) as fd:
-        try:
-            entries = list(_read_table(fd))
-        except (ValueError, struct.error) as error:
-            message = f"{path} is damaged or is not a Blixard disk: {error}"
-            raise BlixardError(Code.FAILED_PRECONDITION, message) from error
+        entries = _entries(path, fd)
         for entry in entries:
             if entry.id == name.encode() != entry.name:
                 os.pwrite(fd, _unused_id(path, entry, entries), entry.id_offset)
                 os.fsync(fd)
+
+
+def list_names(path: Path) -> list[str]:
+    """Return the names of a file's internal snapshots. This call blocks."""
+    with file_errors(f"reading {path}"), path.open("rb") as file:
+        return [entry.name.decode(errors="replace") for entry in _entries(path, file.fileno())]
+
+
+def _entries(path: Path, fd: int) -> list[_Entry]:
+    try:
+        return list(_read_table(fd))
+    except (ValueError, struct.error) as error:
+        message = f"{path} is damaged or is not a Blixard disk: {error}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message) from error
 
 
 def _unused_id(path: Path, entry: _Entry, entries: list[_Entry]) -> bytes:

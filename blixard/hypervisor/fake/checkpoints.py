@@ -103,6 +103,9 @@ class FakeCheckpoints(FakeDomains):
 
         await asyncio.to_thread(save)
 
+    async def clear_history(self, paths: Sequence[str]) -> None:
+        """Do nothing, because a fake domain's checkpoints and snapshots end with the domain."""
+
     async def chains(self, uuid: str) -> frozenset[str]:
         self._begin_call("chains", check_uuid(uuid))
         return frozenset(map(chain_of, self._require_record(uuid).checkpoints))

@@ -227,6 +227,7 @@ class LibvirtBackend:
         self.checkpoint = checkpoints.checkpoint
         self.chains = checkpoints.chains
         self.begin_chain = checkpoints.begin_chain
+        self.clear_history = checkpoints.clear_history
         self.delete_chain = checkpoints.delete_chain
         self.create_volume_from_image = checkpoints.create_volume_from_image
         self.write_disk = checkpoints.write_disk

@@ -87,6 +87,7 @@ from blixard.model.vm_recovery import (
     RecoverVm,
     ReportOldDisk,
     ReportSplitBrain,
+    ReturnToOldDisk,
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
@@ -907,6 +908,7 @@ Body = (
     | ReportStandbys
     | LoseStandby
     | RecoverVm
+    | ReturnToOldDisk
     | FinishRecovery
     | ReportOldDisk
     | DeleteOldDisk

@@ -358,10 +358,19 @@ class VmRecord(Value, frozen=True):
 
     @property
     def recovering(self) -> bool:
-        """Whether the VM's node has yet to promote its replica, or to take over shared disks."""
+        """Whether the VM's node has yet to get the disks of a failover ready."""
         return self.recovery is not UNSET and (
-            self.recovery.awaits_takeover is True or self.standby_on(self.node) is not None
+            self.recovery.awaits_takeover is True
+            or self.standby_on(self.node) is not None
+            or bool(self.returning_to)
         )
+
+    @property
+    def returning_to(self) -> str:
+        """The ID of the old disk whose files the VM's node has yet to put back, or ''."""
+        if self.recovery is UNSET or not (self.recovery.awaits_old_disk and self.is_recovered):
+            return ""
+        return self.recovery.old_disk or ""
 
     @property
     def rest(self) -> str:

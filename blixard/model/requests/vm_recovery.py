@@ -18,6 +18,9 @@ class RecoverVmRequest(Value, frozen=True):
     that the VM's host is powered off. `from_node` is the node that the confirmation refers to. If
     the VM is not on `from_node`, the failover counts as already done, and the call changes nothing.
     `force` overrides the VM's placement constraints.
+
+    `old_disk` is the ID of an old disk to use instead of a replica. A reachable node first shuts
+    the guest down. `force` then also accepts the risks to data that the refusal has named.
     """
 
     name: str = ""
@@ -26,6 +29,7 @@ class RecoverVmRequest(Value, frozen=True):
     host_is_off: bool = False
     force: bool = False
     dry_run: bool = False
+    old_disk: str = ""
 
 
 class RecoverVmReply(Value, frozen=True):
@@ -40,12 +44,15 @@ class CheckVmDisksRequest(Value, frozen=True):
     """Asks a VM's node whether a disk of the VM is lost (missing or damaged).
 
     The call fails if the VM's record no longer has the given `revision`. `end_guest` powers the
-    guest off if a disk is lost.
+    guest off if a disk is lost. `confirm_off` checks no disk, and powers off the guest of a VM that
+    should be stopped. `old_disk` asks the node of that old disk to check those files instead.
     """
 
     name: str = ""
     revision: int = 0
     end_guest: bool = False
+    confirm_off: bool = False
+    old_disk: str = ""
 
 
 class CheckVmDisksReply(Value, frozen=True):
@@ -70,7 +77,10 @@ class ListOldDisksReply(Value, frozen=True):
 
 
 class DeleteOldDiskRequest(Value, frozen=True):
+    """`data_lost` confirms the deletion of a VM's best reachable recovery point."""
+
     id: str = ""
+    data_lost: bool = False
 
 
 class DeleteOldDiskReply(Value, frozen=True):

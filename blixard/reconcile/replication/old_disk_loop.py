@@ -22,12 +22,13 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import old_disks
 from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
-from blixard.state.vm.verification import needs_other_copies
+from blixard.state.replication.last_copies import is_needed
 
 _log = structlog.get_logger(__name__)
 
@@ -137,6 +138,7 @@ class OldDiskLoop:
             # Every local pool must respond, because the record does not name the disks' pools.
             layouts = (self._layout, *await ports.pools.require_local_layouts())
             await self._merge_changes(old_disk)
+            await self._save_tpm_state(old_disk.vm)
             kept = await in_thread(
                 partial(old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes)
             )
@@ -146,6 +148,14 @@ class OldDiskLoop:
         await ports.propose(
             ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
         )
+
+    async def _save_tpm_state(self, uuid: str) -> None:
+        """Keep the TPM state with the disks, whose encryption keys may be sealed in the TPM."""
+        files = self._ports.files(uuid)
+        # After a crash, the directory may have been set aside already.
+        is_due = await in_thread(lambda: files.directory.exists() and not files.tpm_state.exists())
+        if is_due and (tpm := await self._ports.backend.read_tpm_state(uuid)):
+            await in_thread(partial(write_or_remove, files.tpm_state, tpm))
 
     def _is_awaited(self, old_disk: OldDiskRecord) -> bool:
         current = self._pending_record(old_disk.id)
@@ -186,10 +196,13 @@ class OldDiskLoop:
             await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, old_disk: OldDiskRecord) -> None:
-        # The old disk may be the only intact copy until the VM's new disks are verified.
+        # The old disk may have become the VM's best copy since its deletion was requested, and a
+        # return to the disk cancels the deletion.
+        await self._ports.read_index()
         async for _ in self._ports.watch():
-            vm = self._ports.state().vms.get(old_disk.vm)
-            if vm is None or not needs_other_copies(vm):
+            if self._pending_record(old_disk.id) != old_disk:
+                return
+            if old_disk.data_lost or not is_needed(self._ports.state(), old_disk):
                 break
         pools = self._ports.pools
         required = await pools.require_local_layouts(old_disk.paths)

@@ -18,6 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
+from blixard.reconcile.vm.old_disk_return import put_old_disk_back
 from blixard.reconcile.vm.takeover import take_over
 from blixard.replication import unverified
 from blixard.replication.index import ReplicaDamagedError
@@ -56,7 +57,8 @@ async def wait_for_old_files(ports: ReconcilePorts, uuid: str) -> None:
 async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     """Promote the replica and propose `FinishRecovery`. Idempotent.
 
-    A VM on shared storage has no replica, so this node takes over the shared disks instead.
+    A VM on shared storage has no replica, so this node takes over the shared disks instead. A VM
+    that returns to an old disk gets that disk's files.
 
     Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 
@@ -67,6 +69,8 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     try:
         if record.location.is_shared:
             await take_over(ports, record)
+        elif record.returning_to:
+            await put_old_disk_back(ports, record)
         else:
             async with ports.images.hold(record.image_sha256):
                 copy_at_ms = await _promote_with_progress(ports, record)
@@ -76,6 +80,8 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
         retains = record.retention_seconds and not isinstance(error, ReplicaDamagedError)
         if retains or not record.deleting:
             action = "take the VM over" if record.location.is_shared else "promote the VM's replica"
+            if record.returning_to:
+                action = f"return to old disk {record.returning_to}"
             why = f"failed to {action}: {error.message}"
             if retains:
                 why += f". To delete the VM permanently instead, run {purge_command(record)}"

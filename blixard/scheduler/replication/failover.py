@@ -134,6 +134,7 @@ def failover_summary(vm: VmRecord) -> VmRecovery:
         copy_at_ms=vm.recovery.copy_at_ms,
         starts=vm.power is not Power.STOPPED,
         from_pool=vm.recovery.awaits_takeover is not UNSET,
+        old_disk=vm.recovery.old_disk or "",
     )
 
 
@@ -185,7 +186,7 @@ def failover_objections(
         and not is_image_available(state, vm.image_sha256, vm.node)
     ):
         yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)
-    if why := replica_pool_blocker(state, vm, new_vm.node):
+    if not new_vm.returning_to and (why := replica_pool_blocker(state, vm, new_vm.node)):
         yield Objection(why, "node")
     general = placement.constraint_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
@@ -241,6 +242,11 @@ def _failover_notes(
                 f"{stored.description} is now in {describe_pool(pool)}: request "
                 f"{describe_pool(stored.requested_pool)} again to move it back"
             )
+    yield from relocation_notes(state, vm, new_vm)
+
+
+def relocation_notes(state: ClusterState, vm: VmRecord, new_vm: VmRecord) -> Iterator[str]:
+    """Yield the notes that do not depend on where the VM's disks come from."""
     for old_disc, new_disc in (
         (vm.spec.cdrom, new_vm.spec.cdrom),
         (vm.spec.drivers, new_vm.spec.drivers),

@@ -29,7 +29,7 @@ from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
-from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
+from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm, ReturnToOldDisk
 from blixard.scheduler.vm.update import effective_power
 from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
@@ -318,12 +318,23 @@ def _migration_actions(vm: VmRecord, target: str, *, restarts: bool) -> Iterator
 def _failover_actions(state: ClusterState, body: RecoverVm, called: str) -> Iterator[Action]:
     """Yield the actions of a failover, which also counts as creating the VM on the target."""
     vm = state.vms[body.uuid]
-    on_target = replace(resource_of(vm), node=body.node)
+    starts = vm.power is not Power.STOPPED and body.stays_off is not True
+    return _recovery_actions(vm, body.node, starts=starts)
+
+
+def _return_actions(state: ClusterState, body: ReturnToOldDisk, called: str) -> Iterator[Action]:
+    """Yield the actions of a return to an old disk, which are those of a failover."""
+    node = state.old_disks[body.old_disk].node
+    return _recovery_actions(state.vms[body.uuid], node, starts=body.starts)
+
+
+def _recovery_actions(vm: VmRecord, node: str, *, starts: bool) -> Iterator[Action]:
+    on_target = replace(resource_of(vm), node=node)
     yield from (
         Action("VmService/RecoverVm", resource) for resource in (resource_of(vm), on_target)
     )
     yield Action(CREATE_VM, on_target, implied=True)
-    if vm.power is not Power.STOPPED and body.stays_off is not True:
+    if starts:
         yield Action("VmService/StartVm", on_target, implied=True)
 
 
@@ -469,6 +480,7 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     PurgeDeletedVm: _purge_vm_actions,
     c.BeginMigration: _begin_migration_actions,
     c.BeginPlan: _begin_plan_actions,
+    ReturnToOldDisk: _return_actions,
     RecoverVm: _failover_actions,
     DeleteOldDisk: _delete_old_disk_actions,
     c.RevertVm: _revert_vm_actions,

@@ -5,17 +5,9 @@ The failover proceeds only after the old guest is confirmed to be stopped.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from functools import partial
-from pathlib import Path
-
 import msgspec
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.host.layout import is_file
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
@@ -24,20 +16,19 @@ from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.faults import vm_fault
 from blixard.scheduler.ha.remedies import can_hand_over, migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
+from blixard.scheduler.replication.old_disk_return import require_old_disk
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
+from blixard.services.replication.disk_checks import lost_disks
 from blixard.services.replication.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.replication.handover import hand_over
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
+from blixard.services.replication.old_disk_return import return_vm
 from blixard.services.views import records as views
-from blixard.services.views.disk_damage import describe_disk_damage
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import failover_blocker, has_shut_itself_down
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.permits import busy_message
-
-DISK_CHECK_TIMEOUT_SECONDS = 45.0
-"""How long a node may take to check a VM's disks and power off its guest."""
 
 _memo_decoder = msgspec.msgpack.Decoder(VmRecovery)
 
@@ -65,7 +56,14 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
     if _is_already_done(vm, request):
         return _unchanged_reply(node_ctx, vm)
     # A host that the caller has just powered off counts as reachable for a few more seconds.
-    if not request.host_is_off and can_hand_over(node_ctx.state, vm):
+    needs_handover = not request.host_is_off and can_hand_over(node_ctx.state, vm)
+    if request.old_disk:
+        require_old_disk(node_ctx.state, vm, request.old_disk)
+        skips_check = needs_handover or vm.location.is_shared  # The plan refuses shared disks.
+        disk_loss = "" if skips_check else await _disk_loss(node_ctx, vm, request)
+        summary = await return_vm(ctx, vm, request, disk_loss)
+        return _reply(node_ctx, node_ctx.state.vms.get(vm.uuid, vm), summary, changed=True)
+    if needs_handover:
         summary = await hand_over(ctx, vm, request)
         return _reply(node_ctx, node_ctx.state.vms.get(vm.uuid, vm), summary, changed=True)
     disk_loss = await _disk_loss(node_ctx, vm, request)
@@ -127,7 +125,7 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
     ctx.dry_run(planned.body)
     if request.dry_run:
         return _reply(node_ctx, vm, planned.summary, changed=True)
-    if disk_loss and not await _request_disk_check(node_ctx, vm, power_off=True):
+    if disk_loss and not await lost_disks(node_ctx, vm, power_off=True):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are available again"
         )
@@ -153,9 +151,12 @@ def _has_failed_over_from(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
 
 def _is_already_done(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
     """Return whether the requested failover has already happened, making the call idempotent."""
+    if request.old_disk and vm.recovery and vm.recovery.old_disk == request.old_disk:
+        # A restore can have ended the return before the node had put the files back.
+        return vm.is_recovered or not vm.recovery.awaits_old_disk
     if request.from_node:
         return vm.node != request.from_node
-    return vm.is_recovered and vm.node == request.node
+    return vm.is_recovered and vm.node == request.node and not request.old_disk
 
 
 def _unchanged_reply(node_ctx: NodeContext, vm: VmRecord) -> r.RecoverVmReply:
@@ -217,94 +218,3 @@ def _reachable_node_refusal(state: ClusterState, vm: VmRecord) -> str:
         f"the disks of VM {vm.name} are on a shared pool, and node {vm.node} could still write to "
         f"them: {migration_advice(state, vm)}"
     )
-
-
-async def lost_disks(node_ctx: NodeContext, vm: VmRecord) -> str:
-    """Return the disk loss that the VM's node reports, or ''.
-
-    :raises BlixardError: UNAVAILABLE if the node is unreachable.
-    """
-    return await _request_disk_check(node_ctx, vm, power_off=False)
-
-
-async def _request_disk_check(node_ctx: NodeContext, vm: VmRecord, *, power_off: bool) -> str:
-    """Query the VM's node for lost disks.
-
-    :raises BlixardError: UNAVAILABLE if unreachable.
-    """
-    request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=power_off)
-    with suppress(TimeoutError):
-        async with asyncio.timeout(DISK_CHECK_TIMEOUT_SECONDS):
-            if vm.node == node_ctx.node:
-                return (await _check_local_disks(node_ctx, request)).lost
-            while not unreachable_reason(node_ctx.state, vm.node):
-                try:
-                    reply = await node_ctx.call_peer(vm.node, request)
-                except BlixardError as error:  # stopping a guest can outlast one call's deadline
-                    if error.code is not Code.DEADLINE_EXCEEDED:
-                        raise
-                else:
-                    assert isinstance(reply, r.CheckVmDisksReply)
-                    return reply.lost
-    raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} did not respond", retry_after=1.0)
-
-
-async def check_vm_disks(ctx: CallContext, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
-    """Report whether a local VM has lost a disk. Called by the node that runs the failover."""
-    return await _check_local_disks(ctx.node_ctx, request)
-
-
-async def _check_local_disks(
-    node_ctx: NodeContext, request: r.CheckVmDisksRequest
-) -> r.CheckVmDisksReply:
-    """Check a local VM's disks. If a disk is lost and `end_guest` is set, power the guest off.
-
-    A guest keeps running after its disk file is removed, so it must be powered off before the
-    failover. Once it is off, it cannot start again on this node, because the file is missing.
-    """
-    await node_ctx.consensus.read_index()
-    vm = node_ctx.vm(request.name)
-    if vm.node != node_ctx.node or vm.revision != request.revision:
-        raise BlixardError(
-            Code.CONFLICT,
-            f"VM {vm.name} changed during the failover request: check its status and try again",
-        )
-    # If an earlier failover to this node has not completed, no guest has run here, so there is
-    # nothing to power off. The disks count as lost only if that failover has failed.
-    if vm.recovering:
-        failed = vm.report.state is VmState.FAILED
-        return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
-    find_missing = partial(_missing_disks, dict(_disk_files(node_ctx, vm)))
-    if (missing := await in_thread(find_missing)) and request.end_guest:
-        await node_ctx.guest_ports().power_off(vm.uuid)
-        # The VM's control loop may have been creating the missing file. `power_off` has waited for
-        # the loop's current step, so check again.
-        missing = await in_thread(find_missing)
-    if not missing:
-        return r.CheckVmDisksReply(
-            lost=await describe_disk_damage(node_ctx, vm, power_off=request.end_guest)
-        )
-    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(missing)}")
-
-
-def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path]]:
-    """Yield the description and path of each disk that has been created for a VM."""
-    paths = node_ctx.disk_paths.disks(vm)
-    yield "the root disk", paths[""]
-    for disk in vm.spec.disks:
-        if (volume := node_ctx.state.volumes[disk.volume]).made:
-            yield f"volume {volume.name}", paths[volume.name]
-
-
-def _missing_disks(files: Mapping[str, Path]) -> list[str]:
-    # A failover cannot bring back an RBD image, which is the same on every node.
-    files = {description: path for description, path in files.items() if is_file(path)}
-    return [description for description, path in files.items() if not _is_present(path)]
-
-
-def _is_present(path: Path) -> bool:
-    """Return whether a file exists and is not empty. An I/O error counts as a failed disk."""
-    try:
-        return path.stat().st_size > 0
-    except OSError:
-        return False

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import msgspec
 from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.handover import CancelHandover
+from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import VmRecovery
 from blixard.scheduler.ha.handover import begin_command
@@ -62,16 +63,23 @@ async def hand_over(ctx: CallContext, vm: VmRecord, request: r.RecoverVmRequest)
     ctx.dry_run(begin)
     if request.dry_run:
         return planned.summary
-    await ctx.commit_preliminary(begin)
-    try:
-        await _wait_for_confirmation(node_ctx, vm.uuid)
+    async with handed_over(ctx, begin):
         outcome = await ctx.commit(decide)
-    except BlixardError:
-        with suppress(BlixardError):  # The leader cancels an abandoned handover too.
-            await ctx.commit_preliminary(CancelHandover(uuid=vm.uuid, id=begin.expect_revision))
-        raise
     assert outcome is not None, "a failover always proposes a command"
     return msgspec.msgpack.decode(outcome.memo, type=VmRecovery)
+
+
+@asynccontextmanager
+async def handed_over(ctx: CallContext, begin: BeginHandover) -> AsyncIterator[None]:
+    """Begin a handover and wait a limited time for its confirmation. An error cancels it."""
+    await ctx.commit_preliminary(begin)
+    try:
+        await _wait_for_confirmation(ctx.node_ctx, begin.uuid)
+        yield
+    except BlixardError:
+        with suppress(BlixardError):  # The leader cancels an abandoned handover too.
+            await ctx.commit_preliminary(CancelHandover(uuid=begin.uuid, id=begin.expect_revision))
+        raise
 
 
 async def _wait_for_confirmation(node_ctx: NodeContext, uuid: str) -> None:

@@ -8,12 +8,13 @@ from collections.abc import Mapping
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.services.base.node_context import NodeContext
-from blixard.services.replication.failover import lost_disks
+from blixard.services.replication.disk_checks import lost_disks
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.replication.last_copies import (
     has_equal_replica,
     vms_replicated_on,
+    vms_with_fallback_on,
     vms_with_last_replica_on,
 )
 
@@ -21,7 +22,7 @@ CHECK_CONCURRENCY = 16
 
 
 async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
-    """Check the original disks of each VM whose only current replica is on `node`.
+    """Check the original disks of each VM whose best replica or old disk is on `node`.
 
     The VM's node is queried because the state does not show every loss: a guest keeps running with
     a deleted file, and nothing opens the disks of a stopped VM.
@@ -44,7 +45,8 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
         if reason:
             doubts[vm.name] = reason
 
-    vms = (vm for vm in vms_replicated_on(state, node) if not has_equal_replica(state, vm, node))
+    vms = [vm for vm in vms_replicated_on(state, node) if not has_equal_replica(state, vm, node)]
+    vms += [vm for vm in vms_with_fallback_on(state, node) if vm not in vms]
     await asyncio.gather(*(check(vm) for vm in vms if vm.name not in doubts))
     _raise_if_in_doubt(state, node, doubts)
 

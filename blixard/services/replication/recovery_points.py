@@ -24,7 +24,7 @@ from blixard.model.vm_backup import VmBackup, backup_point
 from blixard.scheduler.backup.choice import is_in_history_of
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm
-from blixard.services.replication.failover import lost_disks
+from blixard.services.replication.disk_checks import lost_disks
 from blixard.state.replication.recovery_points import recorded_points
 
 

@@ -8,17 +8,19 @@ from blixard.model.syntax.validate import VM_NAME, line
 from blixard.model.vm_recovery import RECOVERY_LEVEL
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
-from blixard.services.replication import failover, old_disks
+from blixard.services.replication import disk_checks, failover, old_disks
 from blixard.services.validation.fields import NAME, NODE, OPERATION_ID_MAX, OWNER, required
+
+_OLD_DISK = {"old_disk": line(OPERATION_ID_MAX)}
 
 RPCS = (
     Rpc(
         r.RecoverVmRequest,
         failover.recover_vm,
-        {**NAME, **NODE, "from_node": optional(VM_NAME)},
+        {**NAME, **NODE, **_OLD_DISK, "from_node": optional(VM_NAME)},
         level=RECOVERY_LEVEL,
     ),
-    Rpc(r.CheckVmDisksRequest, failover.check_vm_disks, NAME),
+    Rpc(r.CheckVmDisksRequest, disk_checks.check_vm_disks, {**NAME, **_OLD_DISK}),
     Rpc(
         r.ListOldDisksRequest,
         old_disks.list_old_disks,

@@ -26,6 +26,7 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
+from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
@@ -47,6 +48,7 @@ _FIELD_LEVELS = {
     "drop_labels": c.INTEGRITY_LEVEL,
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
     "keep_volumes": LOST_DISKS_LEVEL,
+    "old_disk": OLD_DISK_RETURN_LEVEL,
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,
     "pool": c.POOLS_LEVEL,

@@ -19,6 +19,7 @@ from blixard.state.images import boot_traces
 from blixard.state.images.replicas import without_replica
 from blixard.state.indexes.node_load import is_on
 from blixard.state.migration import operations
+from blixard.state.old_disk_return import return_from_removed_node
 from blixard.state.pools import records as pools
 from blixard.state.pools.disks import has_shared_disk
 from blixard.state.replication import replicas as replica_rules
@@ -76,6 +77,12 @@ def describe_data_loss(
         vm.name
         for vm in state.vms_sorted()
         if vm.node == node != after_failover.vms[vm.uuid].node and not vm.location.is_shared
+        if not after_failover.vms[vm.uuid].returning_to
+    ]
+    returning_vms = [
+        f"{vm.name} (old disk {new.returning_to} on {new.node})"
+        for vm in state.vms_sorted()
+        if vm.node == node != (new := after_failover.vms[vm.uuid]).node and new.returning_to
     ]
     still_retained = retention.without_node(state, node).deleted_vms
     kinds = {
@@ -97,6 +104,11 @@ def describe_data_loss(
             "replication "
             "(these VMs would fail over to their replicas and stay stopped)"
         )
+    if returning_vms:
+        descriptions.append(
+            f"any data that the VMs {_join_truncated(returning_vms)} wrote since they left their "
+            "old disks (these VMs would return to those disks and stay stopped)"
+        )
     if last_replica_reasons:
         names = [f"VM {name} ({reason})" for name, reason in sorted(last_replica_reasons.items())]
         descriptions.append(f"what may be the last copy of {_join_truncated(names)}")
@@ -109,7 +121,7 @@ def _join_truncated(names: list[str]) -> str:
 
 def _with_survivors_reassigned(state: ClusterState, node: str) -> ClusterState:
     """Return the state with the replicated VMs and shared disks of `node` given to other nodes."""
-    state = failover.fail_over_removed_node(state, node)
+    state = return_from_removed_node(failover.fail_over_removed_node(state, node), node)
     for volume in state.volumes_sorted() if state.pools else ():
         if volume.node == node and volume.location.is_shared:
             pool = state.pools.get(volume.location.pool)
@@ -125,7 +137,8 @@ def _with_survivors_reassigned(state: ClusterState, node: str) -> ClusterState:
 def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state after a node and its disks are gone.
 
-    VMs that have a replica fail over to the replica's node. The records of the node's other VMs and
+    VMs that have a replica fail over to the replica's node, and other VMs return to an old disk if
+    they have one. The records of the node's remaining VMs and
     volumes are removed, as are the images that only this node stored. The node is no longer listed
     as a holder of any other image. VMs whose home was this node no longer have a home.
     """

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import describe_damage, known_damage
-from blixard.state.vm.verification import corrupt_disks, is_verifying
+from blixard.state.vm.verification import corrupt_disks, is_verifying, needs_other_copies
 
 
 def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
@@ -61,11 +63,47 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
     return ""
 
 
+def is_fallback(state: ClusterState, old_disk: OldDiskRecord, *, without_node: str = "") -> bool:
+    """Return whether an old disk's VM has no reachable replica that is at least as new.
+
+    :param without_node: a node whose replica does not count.
+    """
+    vm = state.vms.get(old_disk.vm)
+    if vm is None or vm.deleting or ROOT not in disk_pools(state, old_disk):
+        return False
+    return not any(
+        replica.is_whole
+        and replica.node not in {vm.node, without_node}
+        and replica.taken_at_ms >= old_disk.data_at_ms
+        and not unreachable_reason(state, replica.node)
+        for replica in vm.kept_standbys
+    )
+
+
+def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
+    """Return whether an old disk may have the best intact data of its VM."""
+    if (vm := state.vms.get(old_disk.vm)) is None:
+        return False
+    is_at_risk = bool(disks_at_risk_reason(state, vm))
+    return needs_other_copies(vm) or (is_at_risk and is_fallback(state, old_disk))
+
+
+def vms_with_fallback_on(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the VMs of other nodes that would need an old disk on `node` if they lost a disk."""
+    uuids = {
+        old.vm
+        for old in state.old_disks.values()
+        if old.node == node and not old.data_lost and is_fallback(state, old, without_node=node)
+    }
+    return [state.vms[uuid] for uuid in sorted(uuids) if state.vms[uuid].node != node]
+
+
 def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
 
     Those disks are either a replica or an old disk. An old disk counts until the VM's failover is
-    complete, and if the promoted replica has turned out to be damaged.
+    complete, and if the promoted replica has turned out to be damaged. From OLD_DISK_RETURN_LEVEL
+    on, an old disk counts at any risk to the VM's disks, unless a replica is at least as new.
     """
     reasons = {
         vm.name: reason
@@ -78,4 +116,7 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
             continue
         if vm.recovering or corrupt_disks(vm):
             reasons[vm.name] = disks_at_risk_reason(state, vm)
+    for vm in vms_with_fallback_on(state, node) if state.level >= OLD_DISK_RETURN_LEVEL else ():
+        if reason := disks_at_risk_reason(state, vm):
+            reasons[vm.name] = reason
     return reasons

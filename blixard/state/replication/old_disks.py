@@ -10,20 +10,28 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import (
+    OLD_DISK_RETURN_LEVEL,
     DeleteOldDisk,
+    OldDiskOrigin,
     OldDiskRecord,
     OldDiskState,
     ReportOldDisk,
     ReportSplitBrain,
 )
 from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
+from blixard.state.pools.disks import disks_of
+from blixard.state.replication.old_disk_contents import ROOT, disk_name
+from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import lasting_verdict
 
 RuleResult = tuple[ClusterState, str]
 ID_CHARACTERS = 8
@@ -36,6 +44,12 @@ def record_old_disk(
 
     :param volumes: the names of the volumes.
     """
+    if node == vm.node and (unused := state.old_disks.get(vm.returning_to)) is not None:
+        # The VM leaves before its return is complete, so the node may have put back only some
+        # files. Setting them aside under the same ID makes the old disk whole again. The node has
+        # not begun while other files still occupy the VM's paths.
+        has_begun = not old_files_blocker(state, vm, node)
+        return _put(state, replace(unused, paths=())) if has_begun else state
     key = f"{vm.uuid} {node} {vm.permit_epoch} {state.clock_ms}"
     while (key := hashlib.sha256(key.encode()).hexdigest()[:ID_CHARACTERS]) in state.old_disks:
         pass
@@ -47,8 +61,37 @@ def record_old_disk(
         at_ms=state.clock_ms,
         volumes={state.volumes[name].uuid: name for name in sorted(volumes)},
         tenant=vm.tenant,
+        origin=_origin(state, vm) if state.level >= OLD_DISK_RETURN_LEVEL else UNSET,
     )
     return _put(state, record)
+
+
+def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
+    data_at_ms = unreachable_since(state, vm.node) or state.clock_ms
+    # A replica is never newer than its source, whatever the clocks of the nodes say.
+    data_at_ms = max(data_at_ms, 0, *(replica.taken_at_ms for replica in vm.kept_standbys))
+    return OldDiskOrigin(
+        data_at_ms=vm.recovery.copy_at_ms if vm.recovery and vm.recovering else data_at_ms,
+        pools={
+            disk.ref.volume: disk.location.pool
+            for disk in disks_of(state, vm)
+            if not disk.location.is_shared
+        },
+        is_damaged=bool(known_damage(vm)),
+        verification=lasting_verdict(vm, "the VM left the disks before they were verified"),
+    )
+
+
+def after_return(state: ClusterState, vm: VmRecord) -> ClusterState:
+    """Return the state in which the old disk has only the volumes that the VM did not take."""
+    if (old_disk := state.old_disks.get(vm.returning_to)) is None:
+        return state
+    taken = {ROOT, *(disk.volume for disk in vm.spec.disks)}
+    if paths := tuple(path for path in old_disk.paths if disk_name(path) not in taken):
+        return _put(state, replace(old_disk, paths=paths, volumes={}, split_brain_at_ms=UNSET))
+    if vm.deleting:  # The deletion continues even if the node could not put the files back.
+        return _put(state, replace(old_disk, deleting=True))
+    return _without_record(state, old_disk)
 
 
 def old_files_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
@@ -112,7 +155,11 @@ def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> Rule
     old_disk = _require_old_disk(state, body.id)
     if old_disk.node not in state.nodes:
         return _without_record(state, old_disk), old_disk.id
-    return _put(state, replace(old_disk, deleting=True)), old_disk.id
+    if (vm := state.vms.get(old_disk.vm)) is not None and vm.returning_to == old_disk.id:
+        why = f"VM {vm.name} is returning to old disk {old_disk.id}"
+        raise Refused(Code.FAILED_PRECONDITION, why, field="id")
+    data_lost = body.data_lost or old_disk.data_lost
+    return _put(state, replace(old_disk, deleting=True, data_lost=data_lost)), old_disk.id
 
 
 def audit_resource(before: ClusterState, body: DeleteOldDisk) -> str:
@@ -122,9 +169,13 @@ def audit_resource(before: ClusterState, body: DeleteOldDisk) -> str:
 
 
 def audit_fields(before: ClusterState, command: c.Command, body: DeleteOldDisk) -> tuple[str, ...]:
-    """Return the audit fields: the old disk's ID and node."""
+    """Return the audit fields: the old disk's ID and node, and any override."""
     old_disk = before.old_disks.get(body.id)
-    return (f"old_disk={body.id}", *(() if old_disk is None else (f"node={old_disk.node}",)))
+    return (
+        f"old_disk={body.id}",
+        *(() if old_disk is None else (f"node={old_disk.node}",)),
+        *(("data_lost",) if body.data_lost else ()),
+    )
 
 
 def _put(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:

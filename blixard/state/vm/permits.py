@@ -45,6 +45,8 @@ def busy_message(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM is busy (a failover, restore, disk move or migration), or ''."""
     if vm.current_handover is not None or (vm.recovering and vm.location.is_shared):
         return f"VM {vm.name} is failing over: wait until the failover is complete"
+    if vm.returning_to:
+        return f"VM {vm.name} is returning to an old disk: wait until the return is complete"
     if vm.recovering:
         return f"VM {vm.name} is failing over to its replica: wait until the failover is complete"
     if vm.restoring is not UNSET:

@@ -22,11 +22,12 @@ from blixard.model.replicated.deleted_vms import (
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
-from blixard.model.vm_recovery import RecoveryRecord
+from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
+from blixard.state.vm.verification import lasting_verdict
 
 RuleResult = tuple[ClusterState, str]
 
@@ -83,7 +84,7 @@ def retain(state: ClusterState, command: c.Command, body: RetainVm) -> RuleResul
     if not vm.retention_seconds:
         raise Refused(Code.CONFLICT, f"VM {vm.name} is not to be retained")
     deleted = DeletedVmRecord(
-        vm=_at_rest(vm),
+        vm=_with_known_damage(state, _at_rest(vm), vm),
         deleted_at_ms=state.clock_ms,
         expires_at_ms=state.clock_ms + vm.retention_seconds * 1000,
         size_bytes=body.size_bytes,
@@ -125,6 +126,17 @@ def _at_rest(vm: VmRecord) -> VmRecord:
         live_change=UNSET,
         awaited_addresses=UNSET,
     )
+
+
+def _with_known_damage(state: ClusterState, retained: VmRecord, vm: VmRecord) -> VmRecord:
+    """Keep the damage of `vm`. An undeleted VM would otherwise replicate it as good data."""
+    if state.level < RETAINED_DAMAGE_LEVEL:
+        return retained
+    verdict = lasting_verdict(vm, "the VM was deleted before its disks were verified")
+    if vm.recovery and verdict:
+        recovery = replace(vm.recovery, verification=verdict, detached_volumes=UNSET)
+        retained = replace(retained, recovery=recovery)
+    return replace(retained, disk_damage=vm.disk_damage)
 
 
 def purge(state: ClusterState, command: c.Command, body: PurgeDeletedVm) -> RuleResult:

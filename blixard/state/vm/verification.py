@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -61,6 +61,22 @@ def corrupt_disks(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
         return ()
     attached = {"", *(disk.volume for disk in vm.spec.disks)}
     return tuple(damage for damage in verification.damage if damage.volume in attached)
+
+
+def lasting_verdict(vm: VmRecord, omission: str) -> VerificationRecord | UnsetType:
+    """Return the doubts that stay with disks which the VM stops using; UNSET if there are none.
+
+    :param omission: why a verification that is still running cannot finish.
+    """
+    if (verification := verification_of(vm)) is None:
+        return UNSET
+    if verification.damage:
+        return replace(verification, state=VerificationState.DAMAGED, error="")
+    if is_verifying(vm):
+        return replace(
+            verification, state=VerificationState.INCOMPLETE, omission=omission, error=""
+        )
+    return verification if verification.state is VerificationState.INCOMPLETE else UNSET
 
 
 def needs_other_copies(vm: VmRecord) -> bool:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, StoredDisk
-from blixard.hypervisor.disks import bitmap_files, stored_disk
+from blixard.hypervisor.disks import bitmap_files, changes, snapshot_ids, stored_disk
 from blixard.hypervisor.disks.check import find_damage
 from blixard.hypervisor.disks.checkpoint_names import check_chain
 from blixard.hypervisor.disks.flatten import flatten_into
@@ -35,6 +36,13 @@ class CheckpointCalls:
             file = Path(check_path("path", path))
             await bitmap_files.drop(file, bitmap_files.is_checkpoint_bitmap)
             await bitmap_files.add(file, checkpoint)
+
+    async def clear_history(self, paths: Sequence[str]) -> None:
+        for path in paths:
+            file = Path(check_path("path", path))
+            await bitmap_files.drop(file, bitmap_files.is_checkpoint_bitmap)
+            for name in await asyncio.to_thread(snapshot_ids.list_names, file):
+                await changes.delete_snapshot(file, name)
 
     async def chains(self, uuid: str) -> frozenset[str]:
         return await self._exports.chains(check_uuid(uuid))

@@ -1,0 +1,39 @@
+"""The first step of a VM that returns to an old disk: putting the disk's files back."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.disks import old_disks
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.replication import unverified
+from blixard.state.pools.disks import disks_of
+
+
+async def put_old_disk_back(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Make the old disk's files the VM's disks. Safe to repeat until `FinishRecovery`.
+
+    :raises BlixardError: FAILED_PRECONDITION if a file is missing.
+    """
+    # While the log is being replayed, the state can show a return that was completed long ago.
+    # Repeating that return would delete the snapshots that the VM has taken since.
+    await ports.read_index()
+    state, key = ports.state(), vm.returning_to
+    current = state.vms.get(vm.uuid)
+    if current is None or (current.permit_epoch, current.returning_to) != (vm.permit_epoch, key):
+        raise BlixardError(Code.CONFLICT, f"VM {vm.name} no longer returns to old disk {key}")
+    if (old_disk := state.old_disks.get(key)) is None:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the files of old disk {key} are gone")
+    paths = ports.pools.paths
+    layouts = (paths.data, *await ports.pools.require_local_layouts(old_disk.paths))
+    files = paths.files(vm)
+    disks = [
+        old_disks.ReturningDisk(paths.layout(disk.location.pool), disk.ref.uuid, disk.ref.volume)
+        for disk in disks_of(state, vm)
+    ]
+    await in_thread(partial(old_disks.put_back, layouts, key, files, disks))
+    await in_thread(partial(unverified.remove, files))
+    await ports.backend.clear_history([str(path) for path in paths.disks(vm).values()])

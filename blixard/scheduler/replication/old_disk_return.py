@@ -1,0 +1,162 @@
+"""Plans the return of a VM to an old disk, and decides when to advise a return. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.recovery_point import PointKind, best_point
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power
+from blixard.model.vm_recovery import (
+    OLD_DISK_RETURN_LEVEL,
+    OldDiskRecord,
+    ReturnToOldDisk,
+    VmRecovery,
+)
+from blixard.scheduler.placement.filters import Objection
+from blixard.scheduler.replication.failover import (
+    failover_objections,
+    failover_summary,
+    relocation_notes,
+)
+from blixard.state.cluster import ClusterState
+from blixard.state.failover import has_shut_itself_down, newest_replicas
+from blixard.state.liveness import unreachable_reason
+from blixard.state.old_disk_return import return_blocker, transfer
+from blixard.state.pools.disks import access_blocker
+from blixard.state.replication.last_copies import disks_at_risk_reason
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.replication.recovery_points import recorded_points
+
+
+class ReturnPlan(NamedTuple):
+    """The command, and the summary for the caller."""
+
+    body: ReturnToOldDisk
+    summary: VmRecovery
+
+
+def require_old_disk(state: ClusterState, vm: VmRecord, key: str) -> OldDiskRecord:
+    """Return an old disk of the VM, or raise NOT_FOUND."""
+    old_disk = state.old_disks.get(key)
+    if old_disk is None or old_disk.vm != vm.uuid:
+        raise BlixardError(
+            Code.NOT_FOUND,
+            f"VM {vm.name} has no old disk {key}",
+            field="old_disk",
+            reason=Reason.OLD_DISK_NOT_FOUND,
+        )
+    return old_disk
+
+
+def plan_return(
+    state: ClusterState,
+    vm: VmRecord,
+    key: str,
+    *,
+    host_is_off: bool,
+    force: bool = False,
+    starts: bool | None = None,
+    disk_loss: str = "",
+) -> ReturnPlan:
+    """Plan the return to old disk `key`. Unless the host is off, the caller ends the guest.
+
+    :param starts: whether to start the guest; None derives this from `state`. A caller that has
+        stopped the guest passes the value of its earlier plan.
+    :param disk_loss: the loss that the VM's node has reported, which the state may not show.
+    :raises BlixardError: if the return is impossible, or needs `force`.
+    """
+    old_disk = require_old_disk(state, vm, key)
+    pools = disk_pools(state, old_disk)
+    if reason := (
+        return_blocker(state, vm, old_disk, host_is_off=host_is_off)
+        or access_blocker(state, pools.values(), old_disk.node)
+    ):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="old_disk")
+    if starts is None:
+        starts = vm.power is not Power.STOPPED and not has_shut_itself_down(state, vm)
+    new = transfer(state, vm, old_disk, Power.RUNNING if starts else Power.STOPPED).vms[vm.uuid]
+    objections = [
+        *failover_objections(state, vm, new),
+        *(
+            Objection(risk, "old_disk", is_hard=False)
+            for risk in _data_risks(state, vm, old_disk, disk_loss)
+        ),
+    ]
+    if hard := [objection.reason for objection in objections if objection.is_hard]:
+        raise BlixardError(Code.FAILED_PRECONDITION, "; ".join(hard), field="old_disk")
+    if objections and not force:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "; ".join(objection.reason for objection in objections) + "; force overrides that",
+            field="old_disk",
+            reason=Reason.FORCE_REQUIRED,
+        )
+    body = ReturnToOldDisk(
+        uuid=vm.uuid,
+        expect_revision=vm.revision,
+        old_disk=key,
+        starts=starts,
+        host_is_off=host_is_off,
+        forced=bool(objections),
+    )
+    notes = (
+        *filter(None, [disk_loss]),
+        *_disk_notes(vm, old_disk, pools),
+        *relocation_notes(state, vm, new),
+        *(f"overridden: {objection.reason}" for objection in objections),
+    )
+    return ReturnPlan(body, replace(failover_summary(new), notes=notes))
+
+
+def _data_risks(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, disk_loss: str
+) -> Iterator[str]:
+    if old_disk.is_damaged:
+        yield f"old disk {old_disk.id} was damaged when the VM left it"
+    if vm.spec.tpm and not old_disk.origin:
+        yield f"an earlier version kept old disk {old_disk.id} without the state of the TPM"
+    attached = {disk.volume for disk in vm.spec.disks}.intersection(old_disk.volumes.values())
+    for volume in sorted(attached - disk_pools(state, old_disk).keys()):
+        yield f"old disk {old_disk.id} has lost volume {volume}"
+    if risk := disk_loss or disks_at_risk_reason(state, vm):
+        for replica in newest_replicas(state, vm):
+            if replica.taken_at_ms > old_disk.data_at_ms:
+                yield (
+                    f"replication would overwrite the newer replica on {replica.node}, which may "
+                    f"be the only copy of its data ({risk})"
+                )
+
+
+def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) -> Iterator[str]:
+    attached = {disk.volume for disk in vm.spec.disks}
+    for name in sorted(attached - pools.keys()):
+        yield f"volume {name} is not in the old disk: the volume is detached and stays on {vm.node}"
+    for name in sorted(pools.keys() - attached - {ROOT}):
+        yield f"volume {name} is no longer attached: its old file stays in old disk {old_disk.id}"
+    if vm.kept_snapshots:
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
+        yield f"a return does not include snapshots: the VM loses {names}"
+
+
+def advised_return(state: ClusterState, vm: VmRecord) -> str:
+    """Return the command for a return if an old disk is the VM's best recorded copy, else ''."""
+    best = best_point(recorded_points(state, vm, state.clock_ms))
+    return return_command(state, vm, best.id) if best and best.kind is PointKind.OLD_DISK else ""
+
+
+def return_command(state: ClusterState, vm: VmRecord, key: str) -> str:
+    """Return the command for a return, or '' if the return is impossible or would risk data."""
+    if state.level < OLD_DISK_RETURN_LEVEL or any(_data_risks(state, vm, state.old_disks[key], "")):
+        return ""
+    host_is_off = bool(unreachable_reason(state, vm.node))
+    try:
+        body, _ = plan_return(state, vm, key, host_is_off=host_is_off, force=True)
+    except BlixardError:
+        return ""
+    flags = (" --host-is-off" if host_is_off else "") + (" --force" if body.forced else "")
+    return f"blixard vm recover {vm.name} --old-disk {key}{flags}"

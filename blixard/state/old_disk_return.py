@@ -1,0 +1,184 @@
+"""The rule that returns a VM to an old disk: a failover whose source is not a replica.
+
+See docs/development/decisions/125-return-to-an-old-disk.md.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.errors import Code
+from blixard.model.pool import DiskLocation
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.model.vm import Power
+from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
+from blixard.state import failover, notifications
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason
+from blixard.state.outcome import Refused
+from blixard.state.placement import affinity, capacity
+from blixard.state.placement.cordons import cordon_message
+from blixard.state.pools.disks import disks_of
+from blixard.state.replication import old_disks
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.tables import vms as vm_table
+from blixard.state.tables.operations import leftover_operation
+from blixard.state.vm import handover, permits
+
+
+def return_to_old_disk(
+    state: ClusterState, command: c.Command, body: ReturnToOldDisk
+) -> tuple[ClusterState, str]:
+    """Give the VM to the old disk's node, if no guest can be running on the current disks."""
+    vm = permits.require_vm(state, body.uuid)
+    old_disk = state.old_disks.get(body.old_disk)
+    if vm.revision != body.expect_revision or old_disk is None or old_disk.vm != vm.uuid:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
+    check_fenced(state, vm, body)
+    if reason := return_blocker(state, vm, old_disk, host_is_off=body.host_is_off):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="old_disk")
+    if not body.forced and (reason := cordon_message(state, old_disk.node)):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="old_disk")
+    state = transfer(state, vm, old_disk, Power.RUNNING if body.starts else Power.STOPPED)
+    if not body.forced:
+        affinity.check(state, command, vm, old_disk.node)
+    shortage = capacity.compute_blocker(state, old_disk.node, state.vms[vm.uuid])
+    if shortage and state.placement_rules.enforced:
+        raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="old_disk")
+    if vm.is_handed_over:
+        state = handover.with_old_disk_marked(state, vm)
+    return notifications.with_failover(state, vm), vm.uuid
+
+
+def check_fenced(state: ClusterState, vm: VmRecord, body: ReturnToOldDisk) -> None:
+    """Refuse a return while a guest may run, or may be started, on the VM's current node."""
+    if body.host_is_off:
+        if not unreachable_reason(state, vm.node):
+            raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
+    elif not (vm.is_handed_over or cannot_start(vm)):
+        raise Refused(Code.CONFLICT, f"node {vm.node} has not ended the guest of VM {vm.name} yet")
+
+
+def cannot_start(vm: VmRecord) -> bool:
+    """Return whether the guest is off, and its node starts it only at a later revision."""
+    return vm.recovering or (vm.power is Power.STOPPED and vm.settled and bool(vm.rest))
+
+
+def return_blocker(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, *, host_is_off: bool
+) -> str:
+    """Return why the VM cannot return to one of its old disks now, or ''."""
+    if old_disk.node not in state.nodes:
+        return f"node {old_disk.node} has left the cluster: join that node again first"
+    is_fenced = host_is_off or vm.is_handed_over
+    return (
+        unreachable_reason(state, old_disk.node)
+        or old_disks.old_files_blocker(state, vm, old_disk.node)
+        or _content_blocker(state, vm, old_disk)
+        or failover.failover_blocker(state, vm, host_is_off=host_is_off)
+        or ("" if is_fenced else handover.busy_reason(state, vm))
+    )
+
+
+def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) -> str:
+    """Return why the old disk's files cannot take the place of the VM's disks, or ''."""
+    pools = disk_pools(state, old_disk)
+    if ROOT not in pools:
+        return (
+            f"old disk {old_disk.id} has no complete root disk: save the data that you need from "
+            "the files in 'blixard vm old-disk list'"
+        )
+    if vm.returning_to == old_disk.id:
+        return f"VM {vm.name} is already returning to old disk {old_disk.id}"
+    for disk in disks_of(state, vm):
+        if disk.location.is_shared and disk.ref.volume in pools:
+            return (
+                f"{disk.description} is in the shared pool {disk.location.pool}, which cannot keep "
+                "an old disk: move the disk to local storage first"
+            )
+    operation = leftover_operation(state, vm.uuid, old_disk.node)
+    migration = state.operations.get(vm.moving or "")
+    if migration is not None and old_disk.node in {migration.source, migration.target}:
+        operation = migration.id
+    if operation:  # The operation's cleanup would remove the files that the return puts back.
+        return (
+            f"node {old_disk.node} has files of VM {vm.name} from migration {operation}: wait for "
+            "that operation, or cancel it"
+        )
+    return ""
+
+
+def transfer(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, power: Power
+) -> ClusterState:
+    """Transfer the VM, the volumes in the old disk and the run permit to the old disk's node.
+
+    Volumes are matched by name, because a restore gives them new UUIDs.
+    """
+    pools = disk_pools(state, old_disk)
+    volumes = [state.volumes[disk.volume] for disk in vm.spec.disks if disk.volume in pools]
+    names = {volume.uuid: volume.name for volume in volumes}
+    source = StandbyRecord(
+        node=old_disk.node,
+        taken_at_ms=old_disk.data_at_ms,
+        volumes=tuple(sorted(names)),
+        pool=pools[ROOT] or UNSET,
+    )
+    state = failover.transfer_to_replica(state, vm, source, power)
+    for volume in volumes:  # Unlike a replica, an old disk can be spread over several pools.
+        location = DiskLocation(pool=pools[volume.name], turn=volume.location.turn + 1)
+        moved = replace(state.volumes[volume.name], file_location=location)
+        state = replace(state, volumes=state.volumes.insert(volume.name, moved))
+    # If the VM leaves before the return is complete, the node sets these volumes aside again.
+    claimed = replace(old_disk, volumes=names, deleting=False, data_lost=UNSET)
+    state = replace(state, old_disks=state.old_disks.insert(claimed.id, claimed))
+    new = state.vms[vm.uuid]
+    assert new.recovery, "a failover has begun"
+    recovery = replace(
+        new.recovery,
+        old_disk=old_disk.id,
+        awaits_old_disk=True,
+        verification=old_disk.origin.verification if old_disk.origin else UNSET,
+    )
+    report = replace(new.report, message=f"returning to old disk {old_disk.id}")
+    return vm_table.put(state, replace(new, recovery=recovery, report=report))
+
+
+def return_from_removed_node(state: ClusterState, node: str) -> ClusterState:
+    """Return each remaining VM of a removed node to its best old disk on another node.
+
+    The VMs stay stopped, because removing a node does not confirm that its host is off.
+    """
+    if state.level < OLD_DISK_RETURN_LEVEL:
+        return state
+    for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
+        candidates = [
+            old_disk
+            for old_disk in old_disks.disks_using_space(state)
+            if old_disk.vm == vm.uuid and old_disk.node != node and not vm.deleting
+            if not (old_disk.data_lost or _content_blocker(state, vm, old_disk))
+        ]
+        if candidates:
+            # This order is part of a replicated rule, so it must not change with `rank_points`.
+            best = max(candidates, key=lambda old: (not old.is_damaged, old.data_at_ms, old.id))
+            state = notifications.with_failover(transfer(state, vm, best, Power.STOPPED), vm)
+    return state
+
+
+def audit_fields(
+    before: ClusterState, command: c.Command, body: ReturnToOldDisk
+) -> tuple[str, ...]:
+    """Return the audit fields: the old disk, both nodes and the kind of confirmation."""
+    vm, old_disk = before.vms.get(body.uuid), before.old_disks.get(body.old_disk)
+    if vm is None or old_disk is None:
+        return (f"old_disk={body.old_disk}",)
+    return (
+        f"old_disk={old_disk.id}",
+        f"from={vm.node}",
+        f"to={old_disk.node}",
+        f"host_is_off={vm.node}" if body.host_is_off else f"guest_ended={vm.node}",
+        *(("forced",) if body.forced else ()),
+    )
