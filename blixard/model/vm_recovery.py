@@ -93,6 +93,8 @@ class OldDiskOrigin(Value, frozen=True):
 
     data_at_ms: int
     pools: dict[str, str]
+    image_sha256: str
+    disk_bytes: int
     is_damaged: bool = False
     verification: VerificationRecord | UnsetType = UNSET
 
@@ -156,7 +158,8 @@ class OldDisk(Value, frozen=True):
     that node.
 
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
-    stopped it; 0 if it did not.
+    stopped it; 0 if it did not. `needed` means that the disk may have the VM's best intact data.
+    `vm_name` is the VM's current name; '' if the VM was deleted or has changed tenants.
     """
 
     id: str = ""
@@ -168,6 +171,8 @@ class OldDisk(Value, frozen=True):
     paths: tuple[str, ...] = ()
     tenant: str = ""
     split_brain_at_ms: int = 0
+    needed: bool = False
+    vm_name: str = ""
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):

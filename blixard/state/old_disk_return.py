@@ -15,6 +15,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
+from blixard.model.volume import MIB
 from blixard.state import failover, notifications
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -91,6 +92,14 @@ def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord)
             f"old disk {old_disk.id} has no complete root disk: save the data that you need from "
             "the files in 'blixard vm old-disk list'"
         )
+    if old_disk.origin and old_disk.origin.image_sha256 != vm.image_sha256:
+        return (
+            f"VM {vm.name} was restored with another base image than that of old disk "
+            f"{old_disk.id}: import the old disk's file as an image instead"
+        )
+    if old_disk.origin and old_disk.origin.disk_bytes > vm.disk_bytes:
+        size_mib = -(-old_disk.origin.disk_bytes // MIB)
+        return f"old disk {old_disk.id} has {size_mib} MiB: grow the VM's root disk first"
     if vm.returning_to == old_disk.id:
         return f"VM {vm.name} is already returning to old disk {old_disk.id}"
     for disk in disks_of(state, vm):

@@ -72,7 +72,7 @@ _OTHER_FLAGS = {
     Group.FIRST_BOOT: "--user --ssh-key --password --packages",
     Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
-    Group.REPLICATION: "--copies --copy-every",
+    Group.REPLICATION: "--copies --copy-every --data-lost",
     Group.START: "--start",
 }
 OPTION_GROUPS = {

@@ -151,6 +151,13 @@ async def update(
     node_label: vm_fields.NodeLabels = None,
     copies: replication_views.ReplicaCount = None,
     copy_every: replication_views.ReplicationInterval = None,
+    data_lost: Annotated[
+        bool,
+        typer.Option(
+            "--data-lost",
+            help="Allow --copies 0 even if a replica is the VM's best reachable copy.",
+        ),
+    ] = False,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -226,7 +233,7 @@ async def update(
     ):
         spec = replace(spec, protect=replication)
     vm = await session.client.update_vm(
-        spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
+        spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home, data_lost=data_lost
     )
     is_retry = _has_failed_change(before) and not _has_failed_change(vm)
     if wait:

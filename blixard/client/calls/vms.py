@@ -53,6 +53,7 @@ class VmCalls(Calls):
         platform: PlatformWish | None = None,
         home: str = "",
         expect_revision: int = 0,
+        data_lost: bool = False,
     ) -> Vm:
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
@@ -61,6 +62,7 @@ class VmCalls(Calls):
         `return_vms` migrates the VM back. '*' removes the home node, and '' leaves it unchanged.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -69,6 +71,7 @@ class VmCalls(Calls):
             platform=platform,
             home=home,
             expect_revision=expect_revision,
+            data_lost=data_lost,
         )
         return vm_of(await self._unary(request, r.VmReply))
 
@@ -88,6 +91,7 @@ class VmCalls(Calls):
         new_tenant: str = "",
         from_snapshot: str = "",
         expect_revision: int = 0,
+        data_lost: bool = False,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -97,6 +101,7 @@ class VmCalls(Calls):
         `new_tenant` transfers the VM to that tenant.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -112,6 +117,7 @@ class VmCalls(Calls):
             tenant=tenant,
             new_tenant=new_tenant,
             expect_revision=expect_revision,
+            data_lost=data_lost,
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)

@@ -30,7 +30,8 @@ class UpdateVmRequest(Value, frozen=True):
 
     `new_tenant` transfers the VM and its volumes to that tenant. `platform` is the CPU baseline to
     use from the next start; None keeps the baseline. `home` is the new home node; '*' clears the
-    setting, and an empty value leaves it unchanged.
+    setting, and an empty value leaves it unchanged. `data_lost` turns replication off even if a
+    replica is the VM's best reachable copy.
     """
 
     spec: VmSpec = VmSpec()
@@ -39,6 +40,7 @@ class UpdateVmRequest(Value, frozen=True):
     platform: PlatformWish | None = None
     home: str = ""
     expect_revision: int = 0
+    data_lost: bool = False
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -69,6 +71,7 @@ class ApplyVmRequest(Value, frozen=True):
     new_tenant: str = ""
     from_snapshot: str = ""
     expect_revision: int = 0
+    data_lost: bool = False
 
 
 class ApplyVmReply(Value, frozen=True):

@@ -21,6 +21,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.state.pools.disks import disks_of
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.permits import busy_message
@@ -69,7 +70,8 @@ async def check_before_start(ports: ReconcilePorts, vm: VmRecord) -> None:
     if not vm.has_copy and not vm.disk_damage:
         return
     if vm.has_copy and (corrupt := corrupt_disks(vm)):
-        why = f"{describe_damage(corrupt)}: {corruption_remedy(vm)}"
+        remedy = corruption_remedy(vm, return_advice(ports.state(), vm))
+        why = f"{describe_damage(corrupt)}: {remedy}"
         raise BlixardError(Code.FAILED_PRECONDITION, why)
     disks = await _find_vm_damage(ports, vm)
     await report_damage(ports, vm, disks)

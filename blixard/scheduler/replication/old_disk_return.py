@@ -8,9 +8,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.recovery_point import PointKind, best_point
+from blixard.model.recovery_point import PointKind, best_point, describe_point
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power
+from blixard.model.vm import Power, VmState
 from blixard.model.vm_recovery import (
     OLD_DISK_RETURN_LEVEL,
     OldDiskRecord,
@@ -31,6 +31,7 @@ from blixard.state.pools.disks import access_blocker
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.recovery_points import recorded_points
+from blixard.state.vm.disk_damage import known_damage
 
 
 class ReturnPlan(NamedTuple):
@@ -143,20 +144,29 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
         yield f"a return does not include snapshots: the VM loses {names}"
 
 
-def advised_return(state: ClusterState, vm: VmRecord) -> str:
-    """Return the command for a return if an old disk is the VM's best recorded copy, else ''."""
-    best = best_point(recorded_points(state, vm, state.clock_ms))
-    return return_command(state, vm, best.id) if best and best.kind is PointKind.OLD_DISK else ""
+def return_advice(state: ClusterState, vm: VmRecord, disk_loss: str = "") -> str:
+    """Return the advice to use an old disk, if that is the best copy on the nodes; otherwise ''.
 
-
-def return_command(state: ClusterState, vm: VmRecord, key: str) -> str:
-    """Return the command for a return, or '' if the return is impossible or would risk data."""
-    if state.level < OLD_DISK_RETURN_LEVEL or any(_data_risks(state, vm, state.old_disks[key], "")):
-        return ""
+    :param disk_loss: the loss that the VM's node has reported, which the state may not show.
+    """
     host_is_off = bool(unreachable_reason(state, vm.node))
+    has_failed_promotion = vm.recovering and vm.report.state is VmState.FAILED
+    needs_copy = disk_loss or host_is_off or known_damage(vm) or has_failed_promotion
+    if not needs_copy or state.level < OLD_DISK_RETURN_LEVEL:
+        return ""
+    points = recorded_points(state, vm, state.clock_ms)
+    best = best_point(point for point in points if point.kind is not PointKind.DISKS)
+    if best is None or best.kind is not PointKind.OLD_DISK:
+        return ""
+    if any(_data_risks(state, vm, state.old_disks[best.id], disk_loss)):
+        return ""
     try:
-        body, _ = plan_return(state, vm, key, host_is_off=host_is_off, force=True)
+        body, _ = plan_return(state, vm, best.id, host_is_off=host_is_off, force=True)
     except BlixardError:
         return ""
     flags = (" --host-is-off" if host_is_off else "") + (" --force" if body.forced else "")
-    return f"blixard vm recover {vm.name} --old-disk {key}{flags}"
+    return (
+        f"run 'blixard vm recover {vm.name} --old-disk {best.id}{flags}' to return to "
+        f"{describe_point(best)}, unless 'blixard vm recovery-points {vm.name}' "
+        "shows a better backup"
+    )

@@ -10,13 +10,16 @@ from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
+from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names, join_reasons
+from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
+from blixard.state.replication.last_copies import is_needed
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
-from blixard.state.vm.verification import needs_other_copies
 
 FREE_SPACE_MIN = 0.1
 
@@ -153,19 +156,27 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             detail = f"the files use {format_bytes(disk.size_bytes)}"
         else:
             continue
-        remedy = (
-            "save the data that you need from the files in 'blixard vm old-disk list', then run "
-            f"'blixard vm old-disk delete {disk.id}'"
-        )
-        if (vm := facts.state.vms.get(disk.vm)) is not None and needs_other_copies(vm):
-            remedy = "keep the old disk until the VM's current disks are known to be intact"
         yield Problem(
             kind=kind,
             subject=f"old-disk/{disk.id}",
             severity=severity,
             summary=summary,
             detail=detail,
-            remedy=facts.privileged(remedy),
+            remedy=facts.privileged(_old_disk_remedy(facts.state, disk)),
             node=disk.node,
             tenant=disk.owner,
         )
+
+
+def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
+    """Advise no deletion while the VM may need the disk. The VM's own problem names a return."""
+    if is_needed(state, disk):
+        return "keep the old disk until the VM's current disks are known to be intact"
+    remedy = (
+        "save the data that you need from the files in 'blixard vm old-disk list', then run "
+        f"'blixard vm old-disk delete {disk.id}'"
+    )
+    is_whole = ROOT in disk_pools(state, disk) and not disk.is_damaged
+    if is_whole and disk.vm in state.vms and state.level >= OLD_DISK_RETURN_LEVEL:
+        remedy += f". To undo the failover instead, recover the VM with --old-disk {disk.id}"
+    return remedy

@@ -13,6 +13,7 @@ from blixard.scheduler import faults
 from blixard.scheduler.ha.coverage import keeps_quorum
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover
+from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
@@ -26,6 +27,8 @@ def for_lost_host(facts: Facts, vm: VmRecord) -> str:
     remedy = f"bring back node {vm.node}"
     if vm.moving:
         remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"
+    elif advice := return_advice(facts.state, vm):
+        remedy += f". Only if the host is powered off, {advice}"
     elif command := _recover_command(facts, vm, host_is_off=True):
         remedy += f". Only if the host is powered off, run '{command}'"
         if not vm.location.is_shared:
@@ -44,8 +47,11 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     """Return how to replace a VM's damaged disk."""
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
+    advice = return_advice(facts.state, vm)
     if corrupt_disks(vm):
-        return facts.privileged(corruption_remedy(vm))
+        return facts.privileged(corruption_remedy(vm, advice))
+    if advice:
+        return facts.privileged(advice)
     if command := _recover_command(facts, vm, host_is_off=False):
         return facts.privileged(f"fail over to the replica with '{command}'")
     return (
@@ -61,6 +67,8 @@ def for_down_guest(facts: Facts, vm: VmRecord) -> str:
         return for_damaged_disk(facts, vm)
     if vm.moving:
         return f"wait for the migration: see 'blixard operation show {vm.moving}'"
+    if advice := return_advice(state, vm):
+        return facts.privileged(advice)
     if faults.vm_fault(state, vm) or faults.has_disk_error(state, vm):
         return facts.privileged(fault_remedy(state, vm))
     if vm.node in state.cordons:

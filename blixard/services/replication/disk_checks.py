@@ -124,10 +124,11 @@ async def _old_disk_problem(node_ctx: NodeContext, vm: VmRecord, key: str) -> st
         base = "" if name else str(node_ctx.images.path(vm.image_sha256))
         if problem := await backend.check_disk(str(path), base_path=base):
             return f"on {node_ctx.node}, {path} {problem}"
-        size_bytes = await backend.storage(str(path)).size(str(path)) or 0
-        if size_bytes > (disk.size_mib * MIB if name else vm.disk_bytes):
-            size_mib = -(-size_bytes // MIB)
-            return f"{disk.description} has {size_mib} MiB in old disk {key}: grow the disk first"
+        if (
+            name
+            and (size_mib := (await backend.volume_bytes(str(path)) or 0) // MIB) > disk.size_mib
+        ):
+            return f"volume {name} has {size_mib} MiB in old disk {key}: grow the volume first"
     return ""
 
 

@@ -16,7 +16,7 @@ from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.faults import vm_fault
 from blixard.scheduler.ha.remedies import can_hand_over, migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
-from blixard.scheduler.replication.old_disk_return import require_old_disk
+from blixard.scheduler.replication.old_disk_return import require_old_disk, return_advice
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.disk_checks import lost_disks
@@ -26,7 +26,7 @@ from blixard.services.replication.newer_backups import newer_backup_note, newest
 from blixard.services.replication.old_disk_return import return_vm
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
-from blixard.state.failover import failover_blocker, has_shut_itself_down
+from blixard.state.failover import failover_blocker, failover_sources, has_shut_itself_down
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.permits import busy_message
 
@@ -78,6 +78,12 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             field="name",
         )
 
+    advice = return_advice(node_ctx.state, vm, disk_loss or "")
+    replica_nodes = {source.node for source in failover_sources(node_ctx.state, vm)}
+    if advice and not (request.node in replica_nodes if request.node else replica_nodes):
+        why = f"VM {vm.name} has no complete replica on {request.node or 'another node'}: {advice}"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="node" if vm.has_copy else "name")
+
     # A guest that shut itself down stays off after the failover. If the node is reachable but has
     # lost a disk, this function powers the guest off below. That power-off could be mistaken for
     # the guest's own shutdown, so check for such a shutdown first.
@@ -106,6 +112,8 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             stays_off=stays_off,
         )
         notes = (*filter(None, [disk_loss]), *failover_plan.summary.notes)
+        if advice:
+            notes = (*notes, "an old disk has newer data: see 'blixard vm old-disk list'")
         if (
             backup
             and backup.created_at_ms > failover_plan.summary.copy_at_ms

@@ -1,14 +1,19 @@
-"""Allows a node's VM replicas to be discarded only if the original disks are known to exist."""
+"""Allows replicas and old disks to be discarded only if the VM's own disks are known to exist."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.recovery_point import PointKind, RecoveryPoint
 from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import DesiredState
+from blixard.scheduler.plan import current_name
+from blixard.scheduler.vm.update import DesiredVm
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.disk_checks import lost_disks
+from blixard.services.replication.recovery_points import check_deletion
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.replication.last_copies import (
@@ -19,6 +24,41 @@ from blixard.state.replication.last_copies import (
 )
 
 CHECK_CONCURRENCY = 16
+
+
+async def check_old_disk_deletion(node_ctx: NodeContext, key: str) -> None:
+    """Refuse to delete an old disk that is the best copy of a VM without usable disks."""
+    old_disk = node_ctx.state.old_disks.get(key)
+    if old_disk is not None and (vm := node_ctx.state.vms.get(old_disk.vm)) is not None:
+        await _check_deletion(node_ctx, vm, lambda point: point.id == key)
+
+
+async def check_replication_change(node_ctx: NodeContext, desired: DesiredVm) -> None:
+    """Refuse to turn replication off if a replica is the best copy of a VM without usable disks.
+
+    Any lower number of replicas is safe, because the VM's node then keeps complete replicas first.
+    """
+    vm = node_ctx.state.vm(current_name(node_ctx.state, desired))
+    if vm is None or not (vm.spec.protect.copies and vm.has_copy) or desired.spec.protect.copies:
+        return
+    if "protect" in desired.given and desired.state is not DesiredState.ABSENT:
+        await _check_deletion(node_ctx, vm, lambda point: point.kind is PointKind.REPLICA)
+
+
+async def _check_deletion(
+    node_ctx: NodeContext, vm: VmRecord, is_deleted: Callable[[RecoveryPoint], bool]
+) -> None:
+    """Skip the check for a VM that has crashed or is being verified, if its disks seem intact."""
+    if not vm.deleting and await _may_lack_disks(node_ctx, vm):
+        await check_deletion(node_ctx, vm, is_deleted)
+
+
+async def _may_lack_disks(node_ctx: NodeContext, vm: VmRecord) -> bool:
+    try:
+        return vm.recovering or bool(await lost_disks(node_ctx, vm))
+    except BlixardError:
+        current = node_ctx.state.vms.get(vm.uuid, vm)  # A node checks only the newest revision.
+        return current.revision == vm.revision or await _may_lack_disks(node_ctx, current)
 
 
 async def check_before_removal(node_ctx: NodeContext, node: str) -> None:

@@ -5,12 +5,16 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
+from msgspec import UNSET
+
 from blixard.model import requests as r
-from blixard.model.vm_recovery import DeleteOldDisk, OldDisk, OldDiskRecord
+from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, DeleteOldDisk, OldDisk, OldDiskRecord
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
+from blixard.services.replication.last_copies import check_old_disk_deletion
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.replication.last_copies import is_needed
 from blixard.state.replication.old_disks import state_of
 
 REMOVAL_SECONDS = 10.0
@@ -37,7 +41,12 @@ async def delete_old_disk(
 ) -> r.DeleteOldDiskReply:
     """Request deletion of an old disk, and wait briefly for it to complete."""
     node_ctx = ctx.node_ctx
-    await ctx.commit(lambda _: Decision(body=DeleteOldDisk(id=request.id)))
+    data_lost = request.data_lost and node_ctx.state.level >= OLD_DISK_RETURN_LEVEL
+    body = DeleteOldDisk(id=request.id, data_lost=data_lost or UNSET)
+    if not request.data_lost and ctx.stored_outcome() is None:
+        ctx.dry_run(body)  # A refusal that no override lifts comes first.
+        await check_old_disk_deletion(node_ctx, request.id)
+    await ctx.commit(lambda _: Decision(body=body))
     with suppress(TimeoutError):
         async with asyncio.timeout(REMOVAL_SECONDS):
             async for _ in node_ctx.consensus.watch():
@@ -65,4 +74,6 @@ def _old_disk_view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
         paths=disk.paths,
         tenant=disk.owner,
         split_brain_at_ms=disk.split_brain_at_ms or 0,
+        needed=not disk.data_lost and is_needed(state, disk),
+        vm_name=vm.name if (vm := state.vms.get(disk.vm)) and vm.owner == disk.owner else "",
     )

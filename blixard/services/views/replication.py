@@ -9,6 +9,7 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.model.verification import Verification
 from blixard.reconcile.replication.plan import is_current, lacks_image
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
+from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.scheduler.replication.targets import replica_placement_warning
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
@@ -38,18 +39,18 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
         message="; ".join(
             filter(None, (*notes, replica_placement_warning(state, vm) if wanted else ""))
         ),
-        verification=_verification_view(vm),
+        verification=_verification_view(vm, state),
     )
 
 
-def _verification_view(vm: VmRecord) -> Verification | None:
+def _verification_view(vm: VmRecord, state: ClusterState) -> Verification | None:
     if (record := verification_of(vm)) is None:
         return None
     return Verification(
         state=record.state,
         verified_bytes=record.verified_bytes,
         total_bytes=record.total_bytes,
-        message=describe_verification(vm),
+        message=describe_verification(vm, return_advice(state, vm) if record.damage else ""),
     )
 
 

@@ -26,6 +26,7 @@ from blixard.services.guest.console_session import ConsoleSessions
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.adopt import adopt_vm
 from blixard.services.importing.archive import import_vm
+from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
@@ -126,6 +127,8 @@ class VmService:
             new_tenant=request.new_tenant,
             home=request.home,
         )
+        if not request.data_lost:
+            await check_replication_change(ctx.node_ctx, desired)
         return await self._change(ctx, desired, "spec.name")
 
     async def apply_vm(self, ctx: CallContext, request: r.ApplyVmRequest) -> r.ApplyVmReply:
@@ -148,6 +151,8 @@ class VmService:
             new_tenant=request.new_tenant,
             explain=request.dry_run,
         )
+        if not request.data_lost:
+            await check_replication_change(ctx.node_ctx, desired)
         node_ctx = ctx.node_ctx
         if request.dry_run:
             planned = plan_vm(node_ctx.state, desired)

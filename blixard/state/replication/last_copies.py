@@ -82,6 +82,8 @@ def is_fallback(state: ClusterState, old_disk: OldDiskRecord, *, without_node: s
 
 def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
     """Return whether an old disk may have the best intact data of its VM."""
+    if state.restore_pause:  # A restored state may not show yet which disks are lost.
+        return True
     if (vm := state.vms.get(old_disk.vm)) is None:
         return False
     is_at_risk = bool(disks_at_risk_reason(state, vm))

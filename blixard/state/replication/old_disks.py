@@ -77,6 +77,8 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
             for disk in disks_of(state, vm)
             if not disk.location.is_shared
         },
+        image_sha256=vm.image_sha256,
+        disk_bytes=vm.disk_bytes,
         is_damaged=bool(known_damage(vm)),
         verification=lasting_verdict(vm, "the VM left the disks before they were verified"),
     )

@@ -13,7 +13,8 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
-from blixard.state.replication.last_copies import disks_at_risk_reason
+from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.lost_disks import lost_disks
 from blixard.state.vm.verification import is_verifying
@@ -30,7 +31,9 @@ def recorded_points(state: ClusterState, vm: VmRecord, now_ms: int) -> list[Reco
     old_disks = (
         _old_disk_point(state, old_disk)
         for old_disk in state.old_disks.values()
-        if old_disk.vm == vm.uuid and not old_disk.deleting
+        if old_disk.vm == vm.uuid and old_disk.id != vm.returning_to
+        # The node postpones a deletion while the VM may need the old disk.
+        if not old_disk.deleting or (not old_disk.data_lost and is_needed(state, old_disk))
         # A failover on a shared pool takes the disks along, and leaves only a domain behind.
         if not (old_disk.awaited and vm.location.is_shared)
     )
@@ -74,13 +77,19 @@ def _old_disk_point(state: ClusterState, old_disk: OldDiskRecord) -> RecoveryPoi
     problem = _node_problem(state, old_disk.node)
     if not problem and old_disk.awaited:
         problem = f"node {old_disk.node} has not reported its files yet"
+    verdict, defect = PointVerdict.UNCHECKED, ""
+    if not old_disk.awaited and ROOT not in disk_pools(state, old_disk):
+        verdict, defect = PointVerdict.DAMAGED, "the root disk is missing"
+    elif old_disk.is_damaged:
+        verdict, defect = PointVerdict.DAMAGED, "the disks were damaged when the VM left them"
     return RecoveryPoint(
         kind=PointKind.OLD_DISK,
         id=old_disk.id,
         node=old_disk.node,
-        at_ms=old_disk.at_ms,
+        at_ms=old_disk.data_at_ms,
         reachable=not problem,
-        message=problem,
+        verdict=verdict,
+        message=problem or defect,
     )
 
 

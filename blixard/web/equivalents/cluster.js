@@ -73,9 +73,9 @@ export const CLUSTER_MAPPINGS = {
     commands: [command(`cluster ha ${disarm ? "disarm" : "arm"}`, [])],
   }),
 
-  "NodeService/DeleteOldDisk": ({ id }) => ({
-    task: task("Delete the old disk", id, "old_disk", { id, state: "absent" }),
-    commands: [bulkCommand("vm old-disk delete", id, { yes: true })],
+  "NodeService/DeleteOldDisk": ({ id, data_lost }) => ({
+    task: task("Delete the old disk", id, "old_disk", { id, state: "absent", ...nonEmpty({ data_lost }) }),
+    commands: [bulkCommand("vm old-disk delete", id, nonEmpty({ "data-lost": data_lost, yes: true }))],
   }),
 
   "OperationService/CancelOperation": ({ id }) => ({

@@ -125,9 +125,9 @@ export const VM_MAPPINGS = {
     };
   },
 
-  "VmService/RecoverVm": ({ name, from_node, node, host_is_off, force }) => ({
-    task: task("Fail over", name, "vm_recover", { name, from_node, ...nonEmpty({ node, host_is_off, force }) }),
-    commands: [bulkCommand("vm recover", name, nonEmpty({ from: from_node, node, "host-is-off": host_is_off, force }))],
+  "VmService/RecoverVm": ({ name, from_node, node, old_disk, host_is_off, force }) => ({
+    task: task("Fail over", name, "vm_recover", { name, from_node, ...nonEmpty({ node, old_disk, host_is_off, force }) }),
+    commands: [bulkCommand("vm recover", name, nonEmpty({ from: from_node, node, "old-disk": old_disk, "host-is-off": host_is_off, force }))],
   }),
 
   "VmService/CreateVmSnapshot": ({ name, snapshot, description, disk_only }) => ({

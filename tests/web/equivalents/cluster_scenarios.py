@@ -208,7 +208,9 @@ def load_balancing(_cluster: WebCluster, _directory: Path) -> Rounds:
     yield [Case("host.balancing", "/hosts", ["Configure"], inputs, expected)]
 
 
-@scenario("operation.cancel operation.resolve vm.failover host.failover old-disk.delete")
+@scenario(
+    "operation.cancel operation.resolve vm.failover host.failover old-disk.delete old-disk.return"
+)
 def failures(cluster: WebCluster, _directory: Path) -> Rounds:
     client, lost = cluster.client, ("lost", "lost2", "lost3")
     create_vms(cluster, SLOW_VM)
@@ -242,6 +244,8 @@ def failures(cluster: WebCluster, _directory: Path) -> Rounds:
     wait_until(lambda: {disk.state.value for disk in client.old_disks()} == {"kept"})
     button = "Delete the old disk of lost2"
     yield [Case("old-disk.delete", "/hosts", [button], {}, {"old_disk/lost2": None}, has_ids=True)]
+    button, returned = "Return lost3 to its old disk", {"vm/lost3": {"node": "n3"}}
+    yield [Case("old-disk.return", "/hosts", [button], {}, returned, has_ids=True)]
 
 
 def _has_replica(cluster: WebCluster, name: str) -> bool:

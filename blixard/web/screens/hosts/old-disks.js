@@ -1,12 +1,16 @@
 // The disks that VMs left behind on their former hosts when they failed over.
+import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import {
   Badge,
   Card,
   ChangeDialog,
+  Checkbox,
+  Facts,
   HostLink,
   IconButton,
   openDialog,
+  PlanList,
   State,
   Table,
   Time,
@@ -14,7 +18,7 @@ import {
 } from "../../components/index.js";
 import { bytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { useChanges } from "../../store/cluster.js";
+import { useChanges, useNodes, useVm } from "../../store/cluster.js";
 
 /** @type {Column<Schema<"OldDisk">>[]} */
 const COLUMNS = [
@@ -46,7 +50,10 @@ const COLUMNS = [
     label: "Actions",
     hideLabel: true,
     align: "end",
-    cell: (disk) => html`<${IconButton} icon="delete" label=${`Delete the old disk of ${disk.name}`}
+    cell: (disk) => html`${
+      disk.vm_name && disk.paths.length > 0 && html`<${IconButton} icon="replica" label=${`Return ${disk.vm_name} to its old disk`}
+        needs="VmService/RecoverVm" onClick=${() => openDialog(ReturnDialog, { disk })} />`
+    }<${IconButton} icon="delete" label=${`Delete the old disk of ${disk.name}`}
       needs="NodeService/DeleteOldDisk" onClick=${() => openDialog(DeleteOldDiskDialog, { disk })} />`,
   },
 ];
@@ -66,11 +73,46 @@ export function OldDisks({ node = "" }) {
 
 /** @param {{disk: Schema<"OldDisk">, onClose: () => void}} props */
 function DeleteOldDiskDialog({ disk, onClose }) {
+  const [dataLost, setDataLost] = useState(false);
   const summary = html`<p>
       The data that ${disk.name} wrote on ${disk.node} after its last replication will be lost permanently.
     </p>
     ${disk.paths.map((path) => html`<p class="mono small">${path}</p>`)}`;
   return html`<${ChangeDialog} kind="old-disk.delete" title=${`Delete the old disk of ${disk.name}`} confirm="Delete"
-    danger method="NodeService/DeleteOldDisk" request=${{ id: disk.id }} summary=${summary}
-    success=${`Deleted the old disk of ${disk.name}`} onClose=${onClose} />`;
+    danger method="NodeService/DeleteOldDisk" request=${{ id: disk.id, data_lost: dataLost }} summary=${summary}
+    success=${`Deleted the old disk of ${disk.name}`} onClose=${onClose}>
+    <${Checkbox} label="Delete even the VM's best reachable copy" name="data_lost" value=${dataLost} onChange=${setDataLost}
+      hint="Needed only while the VM's own disks are lost, damaged or unreachable." />
+  <//>`;
+}
+
+/** @param {ReplyOf<"VmService/RecoverVm">} reply */
+function returnPlan({ recovery, changed }) {
+  if (!recovery || !changed) return html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`;
+  const { source, target, copy_at_ms, starts, notes } = recovery;
+  const facts = [
+    ["Data from", html`<${Time} ms=${copy_at_ms} />`],
+    ["Later writes", `Stay in an old disk on ${source}`],
+    ["Afterwards", starts ? `The guest boots on ${target}` : `The VM is stopped on ${target}`],
+  ];
+  return html`<${Facts} items=${facts} /><${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />`;
+}
+
+/** @param {{disk: Schema<"OldDisk">, onClose: () => void}} props */
+function ReturnDialog({ disk: { id, vm_name: name }, onClose }) {
+  // The host is fixed when the dialog opens, so that the confirmation cannot apply to another host.
+  const [node] = useState(useVm(name)?.node ?? "");
+  const isUnreachable = Boolean(useNodes().get(node)?.silent_since_ms);
+  const [hostIsOff, setHostIsOff] = useState(false);
+  const [force, setForce] = useState(false);
+  const fencing = isUnreachable
+    ? html`<${Checkbox} label="I have made sure that ${node} is powered off" name="host_is_off" required
+        hint="If the host is still running, the VM runs twice (split brain)." value=${hostIsOff} onChange=${setHostIsOff} />`
+    : html`<p class="muted">A running guest is shut down first.</p>`;
+  return html`<${ChangeDialog} kind="old-disk.return" title=${`Return ${name} to its old disk`} confirm="Return" danger
+    method="VmService/RecoverVm" request=${{ name, from_node: node, old_disk: id, host_is_off: hostIsOff, force }}
+    dryRun plan=${returnPlan} success=${`${name} is returning to its old disk`} onClose=${onClose}>
+    ${fencing}
+    <${Checkbox} label="Override placement rules, cordons and risks to data" name="force" value=${force} onChange=${setForce} />
+  <//>`;
 }

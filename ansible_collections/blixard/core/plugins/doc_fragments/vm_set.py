@@ -234,12 +234,19 @@ options:
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id013
+      data_lost: &id013
+        description:
+          - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
+            own disks are lost, damaged or unreachable.
+          - The default is V(false).
+        type: bool
+        version_added: 0.17.0
+      stop_timeout: &id014
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id014
+      wait_for: &id015
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -264,11 +271,11 @@ options:
           - updated
           - disks_moved
           - applied
-      wait_for_console: &id015
+      wait_for_console: &id016
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id016
+      node: &id017
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -281,7 +288,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id017
+      clone_of: &id018
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -294,21 +301,21 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id018
+      from_snapshot: &id019
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id019
+      description: &id020
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id020
+      deletion_protection: &id021
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id021
+      vcpus: &id022
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -316,7 +323,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id022
+      memory: &id023
         description:
           - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -325,14 +332,14 @@ options:
         type: str
         aliases:
           - memory_mib
-      max_vcpus: &id023
+      max_vcpus: &id024
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id024
+      max_memory: &id025
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
@@ -341,7 +348,7 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      cpu_model: &id025
+      cpu_model: &id026
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -349,7 +356,7 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      image: &id026
+      image: &id027
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
@@ -357,7 +364,7 @@ options:
             or network boot. Cannot be changed later.'
           - The default for a new VM is no image.
         type: str
-      disk: &id027
+      disk: &id028
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -366,13 +373,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id028
+      cdrom: &id029
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
             A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id029
+      image_streaming: &id030
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -385,7 +392,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id030
+      pool: &id031
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -393,7 +400,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id031
+      security_groups: &id032
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -403,21 +410,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id032
+      disk_rate_limit: &id033
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id033
+      disk_iops_limit: &id034
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id034
+      network_rate_limit: &id035
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -425,12 +432,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id035
+      hostname: &id036
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id036
+      user_data: &id037
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -439,7 +446,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id037
+      network_config: &id038
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -447,14 +454,14 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      dns_servers: &id038
+      dns_servers: &id039
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Cannot be changed later.
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id039
+      firmware: &id040
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -463,7 +470,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id040
+      graphics: &id041
         description:
           - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
             A new VM without an image gets vnc by default. Changes take effect at the next start.'
@@ -474,7 +481,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id041
+      os: &id042
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -488,7 +495,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id042
+      disk_bus: &id043
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -500,7 +507,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id043
+      nic_model: &id044
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -513,7 +520,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id044
+      clock: &id045
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -523,31 +530,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id045
+      tpm: &id046
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id046
+      secure_boot: &id047
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id047
+      hyperv: &id048
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id048
+      drivers: &id049
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id049
+      generation_id: &id050
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -555,26 +562,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id050
+      smbios_uuid: &id051
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id051
+      smbios_serial: &id052
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id052
+      secure_boot_2023: &id053
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id053
+      boot_order: &id054
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -583,7 +590,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id054
+      hardware_revision: &id055
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -591,7 +598,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      quiesce_replicas: &id055
+      quiesce_replicas: &id056
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -602,7 +609,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id056
+      quiesce_backups: &id057
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -612,7 +619,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id057
+      ha: &id058
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -626,7 +633,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id058
+      max_loss: &id059
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -635,7 +642,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id059
+      on_crash: &id060
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -645,7 +652,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id060
+      autostart: &id061
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -655,13 +662,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id061
+      autostart_order: &id062
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id062
+      autostart_delay: &id063
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -680,54 +687,55 @@ options:
       placement: *id010
       protect: *id011
       force: *id012
-      stop_timeout: *id013
-      wait_for: *id014
-      wait_for_console: *id015
-      node: *id016
-      clone_of: *id017
-      from_snapshot: *id018
-      description: *id019
-      deletion_protection: *id020
-      vcpus: *id021
-      memory: *id022
-      max_vcpus: *id023
-      max_memory: *id024
-      cpu_model: *id025
-      image: *id026
-      disk: *id027
-      cdrom: *id028
-      image_streaming: *id029
-      pool: *id030
-      security_groups: *id031
-      disk_rate_limit: *id032
-      disk_iops_limit: *id033
-      network_rate_limit: *id034
-      hostname: *id035
-      user_data: *id036
-      network_config: *id037
-      dns_servers: *id038
-      firmware: *id039
-      graphics: *id040
-      os: *id041
-      disk_bus: *id042
-      nic_model: *id043
-      clock: *id044
-      tpm: *id045
-      secure_boot: *id046
-      hyperv: *id047
-      drivers: *id048
-      generation_id: *id049
-      smbios_uuid: *id050
-      smbios_serial: *id051
-      secure_boot_2023: *id052
-      boot_order: *id053
-      hardware_revision: *id054
-      quiesce_replicas: *id055
-      quiesce_backups: *id056
-      ha: *id057
-      max_loss: *id058
-      on_crash: *id059
-      autostart: *id060
-      autostart_order: *id061
-      autostart_delay: *id062
+      data_lost: *id013
+      stop_timeout: *id014
+      wait_for: *id015
+      wait_for_console: *id016
+      node: *id017
+      clone_of: *id018
+      from_snapshot: *id019
+      description: *id020
+      deletion_protection: *id021
+      vcpus: *id022
+      memory: *id023
+      max_vcpus: *id024
+      max_memory: *id025
+      cpu_model: *id026
+      image: *id027
+      disk: *id028
+      cdrom: *id029
+      image_streaming: *id030
+      pool: *id031
+      security_groups: *id032
+      disk_rate_limit: *id033
+      disk_iops_limit: *id034
+      network_rate_limit: *id035
+      hostname: *id036
+      user_data: *id037
+      network_config: *id038
+      dns_servers: *id039
+      firmware: *id040
+      graphics: *id041
+      os: *id042
+      disk_bus: *id043
+      nic_model: *id044
+      clock: *id045
+      tpm: *id046
+      secure_boot: *id047
+      hyperv: *id048
+      drivers: *id049
+      generation_id: *id050
+      smbios_uuid: *id051
+      smbios_serial: *id052
+      secure_boot_2023: *id053
+      boot_order: *id054
+      hardware_revision: *id055
+      quiesce_replicas: *id056
+      quiesce_backups: *id057
+      ha: *id058
+      max_loss: *id059
+      on_crash: *id060
+      autostart: *id061
+      autostart_order: *id062
+      autostart_delay: *id063
 """

@@ -131,7 +131,11 @@ VM_EXPORT = _spec("blixard_vm_export")
 VM_IMPORT = _spec("blixard_vm_import")
 VM_INFO = _spec("blixard_vm_info")
 VM_MIGRATE = _spec("blixard_vm_migrate")
-VM_RECOVER = _spec("blixard_vm_recover", mutually_exclusive=[("name", "all")], required_one_of=[("name", "all")])
+VM_RECOVER = _spec(
+    "blixard_vm_recover",
+    mutually_exclusive=[("name", "all"), ("old_disk", "all")],
+    required_one_of=[("name", "all"), ("from_node", "old_disk")],
+)
 VM_SNAPSHOT = _spec(
     "blixard_vm_snapshot",
     required_if=[

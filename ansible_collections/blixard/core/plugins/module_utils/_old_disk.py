@@ -16,8 +16,17 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     :raises ApiError: if an API call fails.
     """
     disks = client.call("NodeService/ListOldDisks", {})["old_disks"]
-    disk = next((disk for disk in disks if disk["id"] == params["id"] and disk["state"] != "deleting"), None)
+    disk = next((disk for disk in disks if disk["id"] == params["id"]), None)
+    # An earlier deletion is postponed while the VM needs the disk.
+    if disk and disk["state"] == "deleting" and not (params["data_lost"] and disk.get("needed")):
+        disk = None
     if disk and not check_mode:
-        client.call("NodeService/DeleteOldDisk", {"id": disk["id"]})
+        override = {"data_lost": True} if params["data_lost"] else {}
+        client.call("NodeService/DeleteOldDisk", {"id": disk["id"], **override})
     before = disk and {key: disk[key] for key in ("name", "node", "size_bytes")}
-    return change_result(f"old disk {params['id']}", before, None, check_mode)
+    result = change_result(f"old disk {params['id']}", before, None, check_mode)
+    if disk and disk.get("needed") and not params["data_lost"]:
+        result["warnings"] = [
+            f"VM {disk['name']} may need old disk {disk['id']}: only data_lost deletes the disk now"
+        ]
+    return result

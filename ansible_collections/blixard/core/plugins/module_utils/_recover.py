@@ -21,6 +21,10 @@ def ensure(client, params, check_mode):
 
     :raises ApiError: with the result so far in `partial` once a VM has its new node.
     """
+    if params["old_disk"] == "":
+        raise ApiError("invalid_argument", "the ID of the old disk is empty", field="old_disk")
+    if params["from_node"] is None and not params["old_disk"]:
+        raise ApiError("invalid_argument", "name the failed node, or an old disk", field="from_node")
     if params["all"]:
         return _recover_all(client, params, check_mode)
     if not params["name"]:
@@ -74,16 +78,19 @@ def _vm_names_on(client, node):
 
 
 def _recover(client, params, check_mode):
-    request = {name: params[name] for name in ("name", "from_node", "host_is_off", "force")}
-    request.update(node=params["node"] or "", dry_run=check_mode)
+    request = {name: params[name] for name in ("name", "host_is_off", "force")}
+    request.update(from_node=params["from_node"] or "", node=params["node"] or "", dry_run=check_mode)
+    if params["old_disk"]:
+        request["old_disk"] = params["old_disk"]
     reply = client.call("VmService/RecoverVm", request, timeout=DECISION_SECONDS)
     vm, recovery, changed = reply["vm"], reply.get("recovery"), reply["changed"]
     before, after = (recovery["source"], recovery["target"]) if changed else (vm["node"], vm["node"])
+    disks = {"old_disk": params["old_disk"]} if changed and params["old_disk"] else {}
     result = {
         "changed": changed,
         "vm": vm,
         "recovery": recovery,
-        "diff": diff("vm " + params["name"], {"node": before}, {"node": after}),
+        "diff": diff("vm " + params["name"], {"node": before}, {"node": after, **disks}),
         "msg": _success_message(recovery, check_mode)
         if changed
         else "{0} is already on {1}".format(params["name"], after),
@@ -105,6 +112,9 @@ def _wait(client, params, result, check_mode):
 
 
 def _success_message(recovery, check_mode):
+    if recovery.get("old_disk"):
+        action = "would return" if check_mode else "returned"
+        return "{name} {0} to old disk {old_disk} on {target}".format(action, **recovery)
     if recovery.get("from_pool"):
         action = "would fail over" if check_mode else "failed over"
         return "{name} {0} to {target}, with its disks on a shared pool".format(action, **recovery)

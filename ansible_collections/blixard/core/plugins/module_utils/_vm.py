@@ -271,6 +271,8 @@ def _request(params, check_mode):
         "dry_run": check_mode,
         "force": params["force"],
     }
+    if params["data_lost"]:
+        request["data_lost"] = True
     if params["stop_timeout"] is not None:
         request["stop_timeout_seconds"] = params["stop_timeout"]
     for option in ("clone_of", "from_snapshot", "new_name", "tenant", "new_tenant"):

@@ -14,7 +14,8 @@ description:
   - Permanently deletes an old disk, which is the root disk and the volumes that a VM left on its
     former host when the VM failed over. The old disk holds the writes that the replica lacked.
   - If the node is unreachable, the node deletes the files when it returns.
-  - The deletion also waits while the VM's new disks are being verified or have corrupt data.
+  - The deletion also waits while the VM's new disks are being verified.
+  - To return the VM to the old disk instead, use M(blixard.core.blixard_vm_recover).
 options:
   id:
     description: ID of the old disk, as listed by C(blixard vm old-disk list).
@@ -25,6 +26,14 @@ options:
     type: str
     choices: [absent]
     required: true
+  data_lost:
+    description:
+      - Delete the old disk even if it is the best reachable copy of its VM, because the VM's own disks
+        are lost, damaged or unreachable.
+      - If the confirmation is missing, check mode warns and does not fail.
+    type: bool
+    default: false
+    version_added: "0.17.0"
 seealso:
   - module: blixard.core.blixard_vm_recover
 attributes:

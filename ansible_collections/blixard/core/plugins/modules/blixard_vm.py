@@ -224,6 +224,13 @@ options:
         O(state=absent).
     type: bool
     default: false
+  data_lost:
+    description:
+      - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
+        own disks are lost, damaged or unreachable.
+    type: bool
+    default: false
+    version_added: "0.17.0"
   stop_timeout:
     description: >-
       Seconds to wait for a graceful shutdown before the guest is powered off. The default is set by

@@ -29,9 +29,17 @@ options:
     type: bool
     version_added: "0.11.0"
   from_node:
-    description: The failed node. A VM that is on another node is not changed, so the task is idempotent.
+    description:
+      - The failed node. A VM that is on another node is not changed, so the task is idempotent.
+      - Required unless O(old_disk) is set.
     type: str
-    required: true
+  old_disk:
+    description:
+      - The ID of an old disk to which the VM O(name) returns, as listed by C(blixard vm old-disk list).
+      - A reachable node first shuts the guest down. The disks that the VM leaves become an old disk.
+      - Nothing changes if the VM's last failover was the return to this disk.
+    type: str
+    version_added: "0.17.0"
   node:
     description: The node whose replica to use. The default is the node with the newest replica.
     type: str
@@ -45,7 +53,9 @@ options:
     type: bool
     default: false
   force:
-    description: Override the VM's placement rules, and a cordon of the replica's node.
+    description:
+      - Override the VM's placement rules, and a cordon of the replica's node.
+      - With O(old_disk), also accept the risks to data that the refusal names.
     type: bool
     default: false
   wait:
@@ -124,6 +134,10 @@ recovery:
       description: Whether the VM keeps its disks on shared pools, and loses only unflushed writes.
       type: bool
       version_added: "0.13.0"
+    old_disk:
+      description: The old disk that the VM has returned to. Empty for any other failover.
+      type: str
+      version_added: "0.17.0"
     off_since:
       description: >-
         Whether the VM's node confirms that the guest has been off since the last replica update, so
