@@ -86,6 +86,7 @@ from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.ha_history import append_ha_commands
 from tests.state.notification_history import append_notification_commands
+from tests.state.old_disk_history import append_old_disk_commands
 from tests.state.session_history import append_session_commands
 from tests.state.test_recorded_history import code_of
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
@@ -1041,6 +1042,7 @@ async def main(target: Path) -> None:
     append_session_commands(recorded)
     append_notification_commands(recorded)
     append_ha_commands(recorded)
+    append_old_disk_commands(recorded)
     history = format_history(recorded)
     target.write_text(history)
     *lines, _ = history.splitlines()

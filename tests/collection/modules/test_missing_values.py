@@ -59,7 +59,7 @@ HARMLESS = {
     "VM_EXEC": "argv shell stdin env",
     "VM_IMPORT": "root_disk vcpus memory disk",
     "VM_INFO": "usage",
-    "VM_RECOVER": "name all",
+    "VM_RECOVER": "name all from_node",
     "VM_SNAPSHOT": "snapshot keep description",
     "VOLUME": "size pool",
     "VMS": "selector",

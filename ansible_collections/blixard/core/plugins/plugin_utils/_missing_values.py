@@ -137,7 +137,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "VM_IMPORT": {**_TENANT, **_SOURCE_NETWORKS},
     "VM_INFO": _filters("name", "node", "labels", "tenant"),
     "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
-    "VM_RECOVER": _ANY_NODE,
+    "VM_RECOVER": {**_ANY_NODE, **_refuse("the VM fails over to a replica", "old_disk")},
     "VM_SNAPSHOT": {
         **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
         **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),

@@ -1,0 +1,50 @@
+"""The part of a recorded history in which a VM returns to its old disks."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.standby import ReportStandbys, StandbyRecord
+from blixard.model.vm import VmSpec, VmState
+from tests.state.ha_history import Log
+
+_VM = "returner"
+
+
+def append_old_disk_commands(entries: list[bytes]) -> None:
+    """Extend a history that has the nodes h1 and h2."""
+    log = Log(entries)
+    image = log.state.images_sorted()[0]
+    vm = VmRecord(
+        name=_VM,
+        uuid=_VM,
+        spec=VmSpec(name=_VM, image=image.key, vcpus=1, memory_mib=64),
+        node="h1",
+        image=image.key,
+        image_sha256=image.sha256,
+        image_format=image.format,
+        disk_bytes=image.virtual_size_bytes,
+    )
+    log.accept(c.CreateVm(vm=vm))
+    replica = StandbyRecord(node="h2", checkpoint="a")
+    log.accept(ReportStandbys(uuid=_VM, epoch=0, standbys=(replica,)), "h1")
+    log.accept(c.RecoverVm(uuid=_VM, expect_revision=1, node="h2"))
+    log.accept(c.FinishRecovery(uuid=_VM, epoch=1, copy_at_ms=0), "h2")
+    key = _set_aside(log, "h1")
+    body = c.ReturnToOldDisk(uuid=_VM, expect_revision=3, old_disk=key, starts=False)
+    log.refuse(body)
+    log.refuse(replace(body, host_is_off=True))
+    stopped = VmReport(state=VmState.STOPPED, power_generation=1)
+    log.accept(c.ReportVm(uuid=_VM, report=stopped), "h2")
+    log.accept(body)
+    log.refuse(c.DeleteOldDisk(id=key))
+    log.accept(c.FinishRecovery(uuid=_VM, epoch=2, copy_at_ms=0), "h1")
+    log.accept(c.DeleteOldDisk(id=_set_aside(log, "h2"), data_lost=True))
+
+
+def _set_aside(log: Log, node: str) -> str:
+    (key,) = (old.id for old in log.state.old_disks.values() if old.vm == _VM)
+    log.accept(c.ReportOldDisk(id=key, paths=(f"/data/vms/old-{key}/root.qcow2",)), node)
+    return key
