@@ -46,7 +46,6 @@ class Reason(StrEnum):
     SCHEDULE_NOT_FOUND = "schedule_not_found"
     OLD_DISK_NOT_FOUND = "old_disk_not_found"
     DELETED_VM_NOT_FOUND = "deleted_vm_not_found"
-    BEST_RECOVERY_POINT = "best_recovery_point"  # the request would delete a VM's best copy
     DELETION_PROTECTED = "deletion_protected"  # a VM or volume has deletion protection
     BEST_RECOVERY_POINT = "best_recovery_point"  # deleting a VM's best copy needs `data_lost`
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first

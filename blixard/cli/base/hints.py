@@ -113,7 +113,6 @@ _BY_REASON: dict[str, str] = {
         "--host-is-off confirms that the host is off. If the host is still running, the VM will "
         "run twice (split brain)"
     ),
-    Reason.BEST_RECOVERY_POINT: "--data-lost deletes that copy anyway",
     Reason.OLD_DISK_NOT_FOUND: "blixard vm old-disk list",
     Reason.DELETED_VM_NOT_FOUND: "blixard vm deleted",
     Reason.SCHEDULE_NOT_FOUND: "blixard vm backup schedule list",

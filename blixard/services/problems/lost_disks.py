@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.recovery_point import PointKind, best_point
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.services.problems import vm_remedies
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
@@ -48,6 +49,8 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
     best = best_point(recorded_points(facts.state, vm, facts.now_ms))
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)
+    if advice := return_advice(facts.state, vm):
+        return facts.privileged(advice)
     if vm.has_copy:
         nodes = join_names([replica.node for replica in vm.kept_standbys if replica.is_whole])
         return facts.privileged(f"bring back {nodes}, and then fail over to the replica")

@@ -155,7 +155,7 @@ def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"the new disk would overwrite the replica of VM {vm.name}: run "
-            f"'blixard vm recover {vm.name}', or discard the replica with --copies 0",
+            f"'blixard vm recover {vm.name}', or discard the replica with --copies 0 --data-lost",
         )
     return replace(
         generation_id.renewed(state, vm),
