@@ -316,6 +316,7 @@ MODULES = {
     'blixard_old_disk': {
         'id': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'required': True, 'choices': ['absent']},
+        'data_lost': {'type': 'bool', 'default': False},
     },
     'blixard_operation': {
         'id': {'type': 'str', 'required': True},
@@ -478,6 +479,7 @@ MODULES = {
             'options': {'copies': {'type': 'int', 'default': 1}, 'every': {'type': 'str', 'default': '1m'}},
         },
         'force': {'type': 'bool', 'default': False},
+        'data_lost': {'type': 'bool', 'default': False},
         'stop_timeout': {'type': 'int'},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
@@ -624,7 +626,8 @@ MODULES = {
     'blixard_vm_recover': {
         'name': {'type': 'str'},
         'all': {'type': 'bool'},
-        'from_node': {'type': 'str', 'required': True},
+        'from_node': {'type': 'str'},
+        'old_disk': {'type': 'str'},
         'node': {'type': 'str'},
         'host_is_off': {'type': 'bool', 'default': False},
         'force': {'type': 'bool', 'default': False},
@@ -709,6 +712,7 @@ MODULES = {
                     'options': {'copies': {'type': 'int', 'default': 1}, 'every': {'type': 'str', 'default': '1m'}},
                 },
                 'force': {'type': 'bool'},
+                'data_lost': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
@@ -837,6 +841,7 @@ MODULES = {
                     'options': {'copies': {'type': 'int', 'default': 1}, 'every': {'type': 'str', 'default': '1m'}},
                 },
                 'force': {'type': 'bool'},
+                'data_lost': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
