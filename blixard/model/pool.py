@@ -16,6 +16,9 @@ from blixard.model.replicated.secret import Sealed
 
 DEFAULT_POOL = "default"
 ANY_TENANT = "*"
+CEPH_OPTIONS = ("ceph_data_pool", "ceph_namespace", "ceph_secure")
+CEPH_OPTIONS_LEVEL = 21
+"""Feature level that adds the fields of `PoolSpec` in `CEPH_OPTIONS`."""
 
 
 def stored_pool_name(name: str) -> str:
@@ -42,6 +45,9 @@ class PoolSpec(Value, frozen=True):
     :param ceph_monitors: the addresses of Ceph's monitors, each with an optional port.
     :param ceph_pool: the name of the pool in Ceph.
     :param ceph_user: the Ceph user, without the prefix ``client.``.
+    :param ceph_data_pool: the Ceph pool for the data of new images, such as an erasure-coded pool.
+    :param ceph_namespace: the RBD namespace of the images.
+    :param ceph_secure: whether clients insist on Ceph's secure mode, which encrypts all traffic.
     """
 
     name: str = ""
@@ -55,6 +61,9 @@ class PoolSpec(Value, frozen=True):
     ceph_monitors: tuple[str, ...] | UnsetType = UNSET
     ceph_pool: str | UnsetType = UNSET
     ceph_user: str | UnsetType = UNSET
+    ceph_data_pool: str | UnsetType = UNSET
+    ceph_namespace: str | UnsetType = UNSET
+    ceph_secure: bool | UnsetType = UNSET
 
     @property
     def is_rbd(self) -> bool:

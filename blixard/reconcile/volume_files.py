@@ -10,6 +10,7 @@ from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.state.pools.disks import volume_disk
 
 
@@ -58,14 +59,12 @@ class VolumeFiles:
         """
         paths = self._pools.paths
         layouts = await self._pools.available_layouts(with_shared=with_shared)
-        network_layouts = [
-            paths.disk_layout(name)
-            for name, pool in paths.state.pools.items()
-            if with_shared and not pool.spec.capabilities.files
-            if not await self._pools.blocker([name])
-        ]
-        for layout in (paths.data, *layouts, *network_layouts):
+        for layout in (paths.data, *layouts):
             await self._serial.run(uuid, self._backend.remove_volume(str(layout.volume(uuid))))
+        for name, pool in paths.state.pools.items() if with_shared else ():
+            if not (pool.spec.capabilities.files or await self._pools.blocker([name])):
+                path = str(paths.disk_layout(name).volume(uuid))
+                await self._serial.run(uuid, retire_copy(self._backend, paths, name, path))
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:
         path = str(self.path(volume))

@@ -25,7 +25,7 @@ class RbdPool:
 
     @property
     def layout(self) -> RbdLayout:
-        return RbdLayout(self.connection.pool, self.connection.pool_id)
+        return RbdLayout(self.connection.pool_spec, self.connection.pool_id)
 
     def find_connection(self, pool_id: str) -> CephConnection | None:
         return self.connection if pool_id == self.connection.pool_id else None
@@ -33,7 +33,7 @@ class RbdPool:
     def images(self) -> list[str]:
         """Return the pool's images, without the prefix that they all have."""
         prefix = f"blixard-{self.connection.pool_id}-"
-        listed = self.ceph.rbd("ls", self.connection.pool).split()
+        listed = self.ceph.rbd("ls", self.connection.pool_spec).split()
         return sorted(name.removeprefix(prefix) for name in listed if name.startswith(prefix))
 
     def snapshots(self, path: str) -> list[str]:
@@ -57,7 +57,7 @@ def own_rbd_pool(ceph: Ceph, shared: CephConnection) -> Iterator[RbdPool]:
     pool = RbdPool(ceph, dataclasses.replace(shared, pool_id=secrets.token_hex(8)))
     yield pool
     for name in reversed(pool.images()):  # base images last
-        spec = f"{shared.pool}/blixard-{pool.connection.pool_id}-{name}"
+        spec = f"{shared.pool_spec}/blixard-{pool.connection.pool_id}-{name}"
         ceph.rbd("snap", "purge", "--no-progress", spec)
         ceph.rbd("rm", "--no-progress", spec)
 

@@ -57,7 +57,8 @@ def test_an_rbd_pool_is_tested_in_the_plan_and_its_key_is_never_shown(
     names = {"spec.name": "ceph", "spec.ceph_pool": "missing"}
     fill(dialog, **names, **connection, ceph_key=rbd_pool.key)
     expect(dialog).to_contain_text("Ceph has no pool missing")
-    fill(dialog, **{"spec.ceph_pool": rbd_pool.pool})
+    fill(dialog, **{"spec.ceph_pool": rbd_pool.pool, "spec.ceph_data_pool": rbd_pool.pool})
+    expect(dialog.locator(".diff")).to_contain_text("+ ceph_data_pool: ")
     expect(dialog.locator(".diff")).to_contain_text("+ driver: rbd")
     assert rbd_pool.key not in (dialog.text_content() or "")
     assert_accessible(page)

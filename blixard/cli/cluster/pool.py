@@ -62,6 +62,20 @@ CephMonitors = Annotated[
 CephUser = Annotated[
     str | None, typer.Option(metavar="NAME", help="Ceph user, such as client.blixard.")
 ]
+CephDataPool = Annotated[
+    str | None,
+    typer.Option(
+        metavar="NAME", help="Ceph pool for the data of new disks, as for erasure coding."
+    ),
+]
+CephSecure = Annotated[
+    bool | None,
+    typer.Option(
+        "--ceph-secure/--no-ceph-secure",
+        help="Insist on Ceph's secure mode, which encrypts all traffic.",
+        show_default=False,
+    ),
+]
 CephKey = Annotated[
     str | None,
     typer.Option(
@@ -77,7 +91,8 @@ CephKey = Annotated[
     "pool create",
     option_groups={
         "Directory options": "--path --shared --plain-directory",
-        "RBD options": "--ceph-monitor --ceph-pool --ceph-user --ceph-key-file",
+        "RBD options": "--ceph-monitor --ceph-pool --ceph-user --ceph-key-file "
+        "--ceph-data-pool --ceph-namespace --ceph-secure",
     },
 )
 async def create(
@@ -107,6 +122,11 @@ async def create(
     ] = None,
     ceph_user: CephUser = None,
     ceph_key: CephKey = None,
+    ceph_data_pool: CephDataPool = None,
+    ceph_namespace: Annotated[
+        str | None, typer.Option(metavar="NAME", help="RBD namespace. Needs libvirt 11.6 or later.")
+    ] = None,
+    ceph_secure: CephSecure = None,
 ) -> None:
     """Create a storage pool on a mounted file system or on Ceph.
 
@@ -116,8 +136,16 @@ async def create(
         blixard pool create ceph --driver rbd --ceph-monitor 192.0.2.1,192.0.2.2 \\
         --ceph-pool vms --ceph-user blixard --ceph-key-file ceph.key
     """
-    given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
-    given |= _given_connection(ceph_monitor, ceph_pool=ceph_pool, ceph_user=ceph_user)
+    given = _given(
+        node, quota, tenant=tenant, plain_directory=plain_directory, ceph_secure=ceph_secure
+    )
+    given |= _given_connection(
+        ceph_monitor,
+        ceph_pool=ceph_pool,
+        ceph_user=ceph_user,
+        ceph_data_pool=ceph_data_pool,
+        ceph_namespace=ceph_namespace,
+    )
     if driver is not PoolDriver.DIRECTORY:
         given["driver"] = driver
     elif not (path or ceph_monitor or ceph_pool):
@@ -139,6 +167,8 @@ async def update(
     ceph_monitor: CephMonitors = None,
     ceph_user: CephUser = None,
     ceph_key: CephKey = None,
+    ceph_data_pool: CephDataPool = None,
+    ceph_secure: CephSecure = None,
 ) -> None:
     """Change a pool's nodes, tenant, quotas or Ceph connection.
 
@@ -146,8 +176,10 @@ async def update(
         blixard pool update nas --quota acme=1TiB --quota '*=100GiB'
         blixard pool update ceph --ceph-key-file new.key
     """
-    given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
-    given |= _given_connection(ceph_monitor, ceph_user=ceph_user)
+    given = _given(
+        node, quota, tenant=tenant, plain_directory=plain_directory, ceph_secure=ceph_secure
+    )
+    given |= _given_connection(ceph_monitor, ceph_user=ceph_user, ceph_data_pool=ceph_data_pool)
     if not given and ceph_key is None:
         raise invalid("", "nothing to change: give at least one option")
     await session.client.pool(name)  # a misspelled name must not create a pool
@@ -277,6 +309,9 @@ def _details(pool: Pool) -> str:
         ("path", spec.path),
         ("Ceph monitors", ", ".join(spec.ceph_monitors or ())),
         ("Ceph pool", spec.ceph_pool or ""),
+        ("data pool", spec.ceph_data_pool or ""),
+        ("namespace", spec.ceph_namespace or ""),
+        ("secure mode", "required" if spec.ceph_secure else ""),
         ("Ceph user", spec.ceph_user or ""),
         ("fencing", _fencing(*pool.nodes) if spec.is_rbd else ""),
         ("tenant", spec.tenant),

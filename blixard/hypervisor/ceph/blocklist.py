@@ -126,16 +126,28 @@ async def _replace(connection: CephConnection, address: str) -> None:
     await _add(connection, address)
 
 
+async def list_entries(connection: CephConnection) -> dict[str, datetime]:
+    """Return the expiry of each entry that names a single client.
+
+    :raises CephError: with EPROTO if the list has an unknown format.
+    """
+    reply = await run_json(connection, "ceph", "osd", "blocklist", "ls")
+    try:
+        # Up to Ceph 20, the reply is the list itself, followed by a second list for ranges.
+        entries = reply["blocklist"] if isinstance(reply, dict) else reply
+        return {
+            match[1]: datetime.fromisoformat(entry["until"]).astimezone(UTC)
+            for entry in entries
+            if (match := _ONE_CLIENT.fullmatch(entry["addr"]))
+        }
+    except (KeyError, TypeError, ValueError) as error:
+        message = "Ceph's blocklist has an unknown format, so no VM can fail over: upgrade Blixard"
+        raise CephError(message, errno.EPROTO) from error
+
+
 async def _not_fenced(connection: CephConnection, addresses: Collection[str]) -> list[str]:
-    entries = await run_json(connection, "ceph", "osd", "blocklist", "ls")
-    earliest = datetime.now(UTC) + _LIFETIME_MIN
-    fenced = {
-        match[1]
-        for entry in entries
-        if (match := _ONE_CLIENT.fullmatch(entry["addr"]))
-        if datetime.fromisoformat(entry["until"]) > earliest
-    }
-    return sorted(set(addresses) - fenced)
+    entries, earliest = await list_entries(connection), datetime.now(UTC) + _LIFETIME_MIN
+    return sorted(set(addresses) - {client for client, end in entries.items() if end > earliest})
 
 
 def _client_address(text: str) -> str:

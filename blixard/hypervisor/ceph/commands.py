@@ -1,7 +1,7 @@
 """Runs the programs `rbd`, `rados` and `ceph` against an RBD pool.
 
-Ceph's Python bindings are not used, because a call hangs while an OSD is down, and only a process
-can be killed. The programs read no configuration file and no keyring of the host.
+Ceph's Python bindings are not used in the daemon, because a call hangs while an OSD is down, and
+only a process can be killed. The programs read no configuration file and no keyring of the host.
 """
 
 from __future__ import annotations
@@ -16,17 +16,19 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Literal
 
+from blixard.hypervisor.ceph import read_process
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model.errors import BlixardError, Code
 from blixard.syscalls import memfd_create
 
-Program = Literal["rbd", "rados", "ceph"]
+Program = Literal["rbd", "rados", "ceph", "read_process"]
 
 OPERATION_SECONDS = 15
 """How long a program waits for one reply of a monitor or an OSD."""
 DEADLINE_SECONDS = 60.0
 """The default limit for a whole program."""
 _PROGRAM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
+_COMMANDS = {"read_process": ("/usr/bin/python3", "-I", read_process.__file__)}
 _MESSAGE_LENGTH_MAX = 300
 _LOG_LINE = re.compile(r"\d{4}-\d\d-\d\dT\S+ [0-9a-f]+ +-?\d+ ")
 _NOT_CONNECTED = re.compile("connect(ing)? to the cluster|failed to fetch mon config")
@@ -166,15 +168,18 @@ def _connection_options(connection: CephConnection, key: int, seconds: int) -> l
         f"--client-mount-timeout={seconds}",
         f"--rados-mon-op-timeout={seconds}",
         f"--rados-osd-op-timeout={seconds}",
+        *(f"--{name}={value}" for name, value in connection.settings.items()),
     ]
 
 
 async def _start(program: Program, arguments: list[str], key: int) -> asyncio.subprocess.Process:
-    if (path := shutil.which(program, path=_PROGRAM_PATH)) is None:
+    name, *leading = _COMMANDS.get(program, (program,))
+    if (path := shutil.which(name, path=_PROGRAM_PATH)) is None:
         raise CephError(f"{program} is not installed: install ceph-common and qemu-block-extra")
     try:
         return await asyncio.create_subprocess_exec(
             path,
+            *leading,
             *arguments,
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
@@ -189,6 +194,12 @@ async def _start(program: Program, arguments: list[str], key: int) -> asyncio.su
 
 def _failure(program: Program, exit_code: int, stderr: str) -> CephError:
     """Return the error for a failed program, whose own message follows its library's log."""
+    if "failed to decode key" in stderr:
+        return CephError(
+            "this node's Ceph client is too old for the type of the pool's key: upgrade "
+            "ceph-common and librbd1, or give the pool a key of the type aes",
+            errno.ENOKEY,
+        )
     lines = [line.strip() for line in stderr.splitlines() if line.strip()]
     own_lines = [line for line in lines if not _LOG_LINE.match(line)] or lines[-1:]
     text = "".join(filter(str.isprintable, " ".join(own_lines)))[-_MESSAGE_LENGTH_MAX:]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from blixard.hypervisor.ceph import secure_mode
+from blixard.hypervisor.host.rbd_names import pool_spec
 from blixard.model.pool import PoolSpec
 
 
@@ -23,14 +25,46 @@ class CephConnection:
     pool: str
     user: str
     key: str = field(repr=False)
+    data_pool: str = ""
+    namespace: str = ""
+    is_secure: bool = False
+
+    @property
+    def pool_spec(self) -> str:
+        """``POOL`` or ``POOL/NAMESPACE``, which precedes the name of an image."""
+        return pool_spec(self.pool, self.namespace)
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """The options of Ceph that every client of the pool needs."""
+        return secure_mode.SETTINGS if self.is_secure else {}
+
+    @property
+    def creation_options(self) -> tuple[str, ...]:
+        """The options of the program `rbd` for a new image."""
+        return (f"--data-pool={self.data_pool}",) if self.data_pool else ()
+
+    def rados_options(self, pool: str = "") -> tuple[str, ...]:
+        """Return the options of the program `rados` for an object, by default in `self.pool`."""
+        namespace = (f"--namespace={self.namespace}",) if self.namespace else ()
+        return (f"--pool={pool or self.pool}", *namespace)
 
 
 def connection_to(spec: PoolSpec, pool_id: str, key: str) -> CephConnection:
     """Return the connection to the RBD pool that `spec` defines."""
+    monitors = spec.ceph_monitors or ()
     return CephConnection(
         pool_id=pool_id,
-        monitors=spec.ceph_monitors or (),
+        monitors=tuple(map(_with_secure_port, monitors)) if spec.ceph_secure else monitors,
         pool=spec.ceph_pool or "",
         user=spec.ceph_user or "",
         key=key,
+        data_pool=spec.ceph_data_pool or "",
+        namespace=spec.ceph_namespace or "",
+        is_secure=bool(spec.ceph_secure),
     )
+
+
+def _with_secure_port(monitor: str) -> str:
+    has_port = ":" in monitor and not monitor.endswith("]")
+    return monitor if has_port else f"{monitor}:{secure_mode.MONITOR_PORT}"

@@ -150,6 +150,18 @@ class NetworkStorageDriver(StorageDriver, Protocol):
     other's locks instead.
     """
 
+    async def prepare_host(self, spec: PoolSpec) -> None:
+        """Let this host's guests use a pool's settings, or raise FAILED_PRECONDITION."""
+
+    async def snapshots(self, path: str) -> list[str]:
+        """Return the names of a disk's snapshots, including an operator's, without checkpoints."""
+
+    async def retire(self, path: str) -> None:
+        """Free the path of a disk that has been replaced, without destroying its `snapshots`.
+
+        The disk is removed if possible, and otherwise renamed. `remove_unused_bases` tries again.
+        """
+
     async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
         """Ask the storage for a pool's state now. `probe` answers from the latest result."""
 

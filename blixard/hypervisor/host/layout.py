@@ -18,6 +18,7 @@
           snapshot-<name>.state  the UEFI variables and the TPM state of a snapshot
           snapshots.note       the snapshots' metadata, moved out of libvirt for a live migration
                                or while the VM is deleted
+          claim.note           the snapshot that is being taken of disks in an RBD pool
           move.note            the guest is paused to switch a disk to another storage pool
           base.note            the name of the base image, if the root disk is in a storage pool
           verify.note          the disks that have yet to be verified after a failover, with their
@@ -160,6 +161,7 @@ class VmFiles:
     """
 
     base_note = _File("base.note")
+    claim_note = _File("claim.note")
     move_note = _File("move.note")
     streaming_note = _File("streaming.note")
     switch_note = _File("switch.note")
@@ -285,5 +287,6 @@ DiskLayout = Layout | RbdLayout
 def pool_layout(pool: PoolRecord, node: str) -> DiskLayout:
     """Return the paths of a node's disks in a pool of any driver."""
     if pool.spec.is_rbd:
-        return RbdLayout(pool.spec.ceph_pool or "", pool.id)
+        ceph_pool, namespace = pool.spec.ceph_pool or "", pool.spec.ceph_namespace or ""
+        return RbdLayout(rbd_names.pool_spec(ceph_pool, namespace), pool.id)
     return Layout(root_of(pool, node))

@@ -1,6 +1,7 @@
 """Defines the names of Blixard's images in a Ceph pool. No I/O.
 
-A disk in an RBD pool has the path ``rbd:CEPH_POOL/IMAGE``, as in QEMU. The images are::
+A disk in an RBD pool has the path ``rbd:CEPH_POOL/IMAGE``, as in QEMU. If the pool has a namespace,
+``CEPH_POOL`` stands for ``POOL/NAMESPACE``. The images are::
 
     blixard-<id>-vm-<uuid>            a root disk
     blixard-<id>-vm-<uuid>.draft      a root disk that is being copied for a clone
@@ -8,6 +9,7 @@ A disk in an RBD pool has the path ``rbd:CEPH_POOL/IMAGE``, as in QEMU. The imag
     blixard-<id>-volume-<uuid>        a volume
     blixard-<id>-base-<sha256>        a base image, of which root disks are clones
     blixard-<id>-base-<sha256>.<x>    a base image that is being uploaded or removed
+    <disk>.replaced-<x>               a disk that was replaced, and has snapshots or clients
 
 ``<id>`` is the random ID of the Blixard pool. Two clusters that share a Ceph pool therefore never
 use the same name, and a name of any other form is never taken for a disk.
@@ -20,7 +22,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT_DISK, VOLUME, BASE = "vm", "volume", "base"
-_PATH = re.compile(r"rbd:([^/@]+)/blixard-([0-9a-f]{16})-(vm|volume|base)-([A-Za-z0-9.-]+)")
+_PATH = re.compile(
+    r"rbd:([^/@]+(?:/[^/@]+)?)/blixard-([0-9a-f]{16})-(vm|volume|base)-([A-Za-z0-9.-]+)"
+)
 
 
 class RbdName(NamedTuple):
@@ -45,6 +49,11 @@ class RbdName(NamedTuple):
     def path(self) -> str:
         """The disk's path."""
         return f"rbd:{self.spec}"
+
+
+def pool_spec(pool: str, namespace: str) -> str:
+    """Return the value of `RbdName.ceph_pool`."""
+    return f"{pool}/{namespace}" if namespace else pool
 
 
 def parse(path: Path | str) -> RbdName | None:

@@ -56,7 +56,7 @@ class LibvirtClient:
         self.timeout_seconds = timeout_seconds
         self.save_directory = directory / "qemu/save"
         self.tpm_state_directory = directory / "swtpm"
-        self.storage = StorageDrivers()
+        self.storage = StorageDrivers(self._libvirt_version)
         self.fenced = FencedGuests()
         self.serial = KeyedQueue(self.fenced.check)
         pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)
@@ -75,6 +75,11 @@ class LibvirtClient:
         for pool in (self.guest_pool, self.stop_pool, self.memory_pool):
             pool.close()
         await self.connection.close()
+
+    async def _libvirt_version(self) -> int:
+        return await self.connection.call(
+            "read libvirt's version", lambda connect: int(connect.getLibVersion())
+        )
 
     async def call_serialized(
         self,

@@ -18,7 +18,7 @@ from blixard.hypervisor.host.layout import driver_of
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.storage.copying import base_bytes, copy_content
 from blixard.hypervisor.storage.directory import DirectoryDriver
-from blixard.hypervisor.storage.rbd import RbdDriver
+from blixard.hypervisor.storage.rbd import RbdDriver, VersionLookup
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolSpec
 from blixard.model.pool_drivers import PoolDriver
@@ -27,9 +27,9 @@ from blixard.model.pool_drivers import PoolDriver
 class StorageDrivers:
     """The drivers of one backend. Implements `DriverTable`."""
 
-    def __init__(self) -> None:
+    def __init__(self, libvirt_version: VersionLookup | None = None) -> None:
         self.directory = DirectoryDriver()
-        self.rbd = RbdDriver()
+        self.rbd = RbdDriver(libvirt_version)
         self._network_drivers: dict[PoolDriver, NetworkStorageDriver] = {PoolDriver.RBD: self.rbd}
         self._drivers: dict[PoolDriver, StorageDriver] = {
             PoolDriver.DIRECTORY: self.directory,

@@ -6,11 +6,13 @@ See docs/development/decisions/112-rbd-disks.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.ceph import secure_mode
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent
@@ -22,12 +24,16 @@ from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.layout import UUID, draft_path
-from blixard.hypervisor.storage import rbd_bases, rbd_fencing, rbd_state
+from blixard.hypervisor.storage import rbd_bases, rbd_fencing, rbd_retired, rbd_state
 from blixard.hypervisor.storage.copying import ExtentReader, base_bytes, first_error
 from blixard.hypervisor.storage.rbd_health import RbdHealth
 from blixard.hypervisor.storage.rbd_images import QEMU_LIMITS, QEMU_SANDBOX, RbdImage, list_images
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.pool import PoolRecord, PoolReport
+from blixard.model.pool import PoolRecord, PoolReport, PoolSpec
+
+NAMESPACE_LIBVIRT_VERSION = 11_006_000
+"""An older libvirt passes a namespace to QEMU as a part of the image's name."""
+VersionLookup = Callable[[], Awaitable[int]]
 
 
 def _no_pools(pool_id: str) -> CephConnection | None:
@@ -37,11 +43,13 @@ def _no_pools(pool_id: str) -> CephConnection | None:
 class RbdDriver:
     """Implements `NetworkStorageDriver`. A root disk is a clone of the pool's copy of its image."""
 
-    def __init__(self) -> None:
+    def __init__(self, libvirt_version: VersionLookup | None = None) -> None:
+        self._libvirt_version = libvirt_version
+        self._supports_namespaces = False
         self._find_connection: Callable[[str], CephConnection | None] = _no_pools
         self._sizes: dict[str, int] = {}
         self._uploads = KeyedQueue()
-        self._health = RbdHealth(self._pool_connection)
+        self._health = RbdHealth(self._pool_connection, self.prepare_host)
         self._fencing_slots = asyncio.Semaphore(rbd_fencing.CONCURRENCY)
 
     def use_pools(self, find_connection: Callable[[str], CephConnection | None]) -> None:
@@ -56,7 +64,7 @@ class RbdDriver:
         if (name := rbd_names.parse(path)) is None:
             raise invalid("path", f"{path!r} is not an RBD image of Blixard")
         connection = self._find_connection(name.pool_id)
-        if connection is None or connection.pool != name.ceph_pool:
+        if connection is None or connection.pool_spec != name.ceph_pool:
             message = f"the disk {path} is not in an RBD pool of this cluster"
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         return RbdImage(connection, name)
@@ -69,6 +77,18 @@ class RbdDriver:
         if (connection := self._find_connection(pool.id)) is None:
             raise BlixardError(Code.FAILED_PRECONDITION, f"there is no pool {pool.spec.name}")
         return connection
+
+    async def prepare_host(self, spec: PoolSpec) -> None:
+        if spec.ceph_namespace and self._libvirt_version and not self._supports_namespaces:
+            if await self._libvirt_version() < NAMESPACE_LIBVIRT_VERSION:
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION,
+                    "this node's libvirt cannot open disks in an RBD namespace: upgrade to libvirt "
+                    "11.6 or later, or use a separate Ceph pool instead of a namespace",
+                )
+            self._supports_namespaces = True  # The pool must stay available while libvirtd is down.
+        if spec.ceph_secure:
+            await in_thread(secure_mode.install_configuration)
 
     async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
         return await self._health.examine(pool, node)
@@ -193,7 +213,16 @@ class RbdDriver:
         await rbd_state.remove(self.image(path))
 
     async def remove_unused_bases(self, path: str, needed: Collection[str]) -> None:
-        await rbd_bases.remove_unused(self.image(path), needed)
+        images = await list_images(self.connection(path))
+        await rbd_retired.remove_unused(images)  # first, because they may be clones of a base
+        await rbd_bases.remove_unused(images, needed)
+
+    async def retire(self, path: str) -> None:
+        self._sizes.pop(path, None)
+        await rbd_retired.retire(self.image(path))
+
+    async def snapshots(self, path: str) -> list[str]:
+        return await self.image(path).named_snapshots()
 
     @asynccontextmanager
     async def open_reader(

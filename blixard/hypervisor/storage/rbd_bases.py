@@ -24,7 +24,7 @@ from blixard.hypervisor.storage.copying import (
     data_extents,
     keep_going,
 )
-from blixard.hypervisor.storage.rbd_images import RbdImage, list_images
+from blixard.hypervisor.storage.rbd_images import RbdImage
 from blixard.model.errors import BlixardError
 
 SNAPSHOT = "base"
@@ -68,9 +68,9 @@ async def copy_image(overlay: Overlay, empty: RbdImage) -> None:
         await target.flush()
 
 
-async def remove_unused(disk: RbdImage, needed: Collection[str]) -> None:
+async def remove_unused(images: Collection[RbdImage], needed: Collection[str]) -> None:
     """Implement `StorageDriver.remove_unused_bases`, which also covers interrupted uploads."""
-    for base in await list_images(disk.connection):
+    for base in images:
         if base.name.kind != rbd_names.BASE:
             continue
         if _sha256_of(base) in needed or await base.has_clones():

@@ -9,11 +9,15 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+import structlog
+
 from blixard.hypervisor.ceph import commands
 from blixard.hypervisor.ceph.commands import CephError
 from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.hypervisor.ceph.secure_mode import configuration_text
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import qemu_nbd
+from blixard.hypervisor.disks.checkpoint_names import chain_of
 from blixard.hypervisor.disks.extents import total_bytes
 from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.disks.qemu_img import BlockNode
@@ -46,6 +50,10 @@ _REQUESTS_PER_OBJECT_READ = 64
 _FEATURES = "--image-feature=layering,exclusive-lock,object-map,fast-diff,deep-flatten"
 _PARALLEL = "--rbd-concurrent-management-ops=64"
 _FULL_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT})
+CHECKPOINT_PREFIX = "_"
+"""Begins the name of a checkpoint's snapshot. The name of a VM's snapshot cannot begin so."""
+
+_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True)
@@ -71,13 +79,17 @@ class RbdImage:
 
     async def create(self, size_bytes: int) -> bool:
         """Create an empty image. Return False if the image exists."""
-        arguments = (_FEATURES, f"--size={size_bytes}B", self._spec())
+        arguments = (*self._new_image_options, f"--size={size_bytes}B", self._spec())
         return await self._change("create", *arguments, tolerate={errno.EEXIST})
 
     async def clone(self, parent: RbdImage, snapshot: str) -> bool:
         """Create the image as a clone. Return False if it exists, or if the parent does not."""
         # With format 2, the parent's snapshot needs no protection.
-        arguments = (_FEATURES, "--rbd-default-clone-format=2", parent._spec(snapshot))
+        arguments = (
+            *self._new_image_options,
+            "--rbd-default-clone-format=2",
+            parent._spec(snapshot),
+        )
         tolerated = {errno.EEXIST, errno.ENOENT}
         return await self._change("clone", *arguments, self._spec(), tolerate=tolerated)
 
@@ -97,14 +109,35 @@ class RbdImage:
 
     async def remove(self) -> None:
         """Remove the image and its snapshots, if it exists. Ceph refuses while it is in use."""
-        arguments = ("rm", "--no-progress", _PARALLEL, self._spec())
         try:
-            await self._change(*arguments, tolerate={errno.ENOENT}, is_long=True)
+            await self._remove()
         except CephError as error:
             if error.errno != errno.ENOTEMPTY:
                 raise
-            await self._change("snap", "purge", "--no-progress", self._spec(), is_long=True)
-            await self._change(*arguments, tolerate={errno.ENOENT}, is_long=True)
+            await self._purge_snapshots()
+            await self._remove()
+
+    async def _remove(self) -> None:
+        arguments = ("rm", "--no-progress", _PARALLEL, self._spec())
+        is_removed = await self._change(*arguments, tolerate={errno.ENOENT}, is_long=True)
+        # rbd also exits with ENOENT if a full pool keeps it from creating the object rbd_trash.
+        if not is_removed and await self.info() is not None:
+            raise CephError(
+                f"Ceph did not remove {self.name.path}: if the Ceph pool is full, raise its quota "
+                "or add space until the first image is removed"
+            )
+
+    async def _purge_snapshots(self) -> None:
+        """Delete all snapshots, or none if the image would have to stay anyway."""
+        if await self.has_clones():
+            raise CephError(
+                f"{self.name.path} has clones: flatten or remove the images that "
+                f"'rbd children --all {self.name.spec}' lists",
+                errno.ENOTEMPTY,
+            )
+        if self.name.kind != rbd_names.BASE and (names := await self.named_snapshots()):
+            _log.warning("deleting a disk with its snapshots", disk=self.name.path, snapshots=names)
+        await self._change("snap", "purge", "--no-progress", self._spec(), is_long=True)
 
     async def has_clones(self) -> bool:
         """Return whether any image, even one in Ceph's trash, is a clone of this image."""
@@ -113,6 +146,14 @@ class RbdImage:
     async def snapshots(self) -> list[str]:
         """Return the names of the image's snapshots."""
         return [entry["name"] for entry in await self._query("snap", "ls", self._spec()) or ()]
+
+    async def named_snapshots(self) -> list[str]:
+        """Return the names of the snapshots that are not checkpoints."""
+        return [
+            name
+            for name in await self.snapshots()
+            if not (name.startswith(CHECKPOINT_PREFIX) and chain_of(name[1:]))
+        ]
 
     async def create_snapshot(self, name: str) -> bool:
         """Take a snapshot. Return False if it exists."""
@@ -176,20 +217,21 @@ class RbdImage:
             "mon_host": ",".join(connection.monitors),
             "key": connection.key,
             "keyring": os.devnull,
-            "client_mount_timeout": commands.OPERATION_SECONDS,
-            "rados_mon_op_timeout": IO_SECONDS,
-            "rados_osd_op_timeout": IO_SECONDS,
+            "client_mount_timeout": str(commands.OPERATION_SECONDS),
+            "rados_mon_op_timeout": str(IO_SECONDS),
+            "rados_osd_op_timeout": str(IO_SECONDS),
         }
-        lines = ("[global]", *(f"{name} = {value}" for name, value in settings.items()), "")
         with qemu_nbd.inheritable(memfd_create("ceph.conf")) as configuration:
-            os.write(configuration, "\n".join(lines).encode())
+            os.write(configuration, configuration_text(settings | connection.settings).encode())
             image = {
                 "driver": "rbd",
-                "pool": self.name.ceph_pool,
+                "pool": connection.pool,
                 "image": self.name.image,
                 "user": connection.user,
                 "conf": fd_path(configuration),
             }
+            if connection.namespace:
+                image["namespace"] = connection.namespace
             if snapshot:
                 image["snapshot"] = snapshot
             yield {"driver": "raw", "file": image}, configuration
@@ -197,6 +239,10 @@ class RbdImage:
     def missing_error(self) -> BlixardError:
         """Return the error for an image that should exist."""
         return BlixardError(Code.FAILED_PRECONDITION, f"the disk {self.name.path} is missing")
+
+    @property
+    def _new_image_options(self) -> tuple[str, ...]:
+        return (_FEATURES, *self.connection.creation_options)
 
     def _spec(self, snapshot: str = "") -> str:
         return f"{self.name.spec}@{snapshot}" if snapshot else self.name.spec
@@ -241,8 +287,8 @@ class RbdImage:
 
 async def list_images(connection: CephConnection) -> list[RbdImage]:
     """Return the images of a Blixard pool, without other images in the same Ceph pool."""
-    listed = await commands.run_json(connection, "rbd", "ls", connection.pool)
-    names = (rbd_names.parse(f"rbd:{connection.pool}/{image}") for image in listed)
+    listed = await commands.run_json(connection, "rbd", "ls", connection.pool_spec)
+    names = (rbd_names.parse(f"rbd:{connection.pool_spec}/{image}") for image in listed)
     return [
         RbdImage(connection, name) for name in names if name and name.pool_id == connection.pool_id
     ]

@@ -50,7 +50,7 @@ async def _rados_if_exists(disk: RbdImage, command: str, *options: str) -> bytes
 
 
 async def _rados(disk: RbdImage, command: str, *arguments: str, stdin: bytes = b"") -> bytes:
-    pool, state = f"--pool={disk.name.ceph_pool}", f"{disk.name.image}.state"
+    pool, state = disk.connection.rados_options(), f"{disk.name.image}.state"
     return await commands.run(
-        disk.connection, "rados", pool, command, state, *arguments, stdin=stdin
+        disk.connection, "rados", *pool, command, state, *arguments, stdin=stdin
     )

@@ -17,6 +17,7 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots, retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
 from blixard.reconcile.vm.pool_files import disk_exists, relocate_snapshots, remove_copy
@@ -107,6 +108,8 @@ class DiskMover:
             # old cluster state, the copy that is recorded as obsolete can be the disk's only file.
             if not await disk_exists(ports, disk):
                 return False
+            paths = ports.pools.paths
+            await retire_copy(ports.backend, paths, pool, str(paths.disk(disk, pool)))
             await remove_copy(ports, disk, pool)
         await ports.propose(ForgetObsoleteDisk(disk=disk.ref, turn=disk.location.turn))
         await ports.read_index()
@@ -175,6 +178,8 @@ class DiskMover:
         ports, target, error = self._ports, disk.location.target or "", ""
         move = self._describe(disk, vm, target, may_start=may_start)
         try:
+            if may_start:
+                await refuse_foreign_snapshots(ports.backend, ports.pools.paths, [disk], "the move")
             if may_start and vm is not None and not disk.ref.volume:
                 await FailoverFiles(ports).save(vm, target)
             progress = _Progress(ports, disk, vm, self._on_progress)

@@ -12,6 +12,7 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import VmRestored
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.pool_files import images_to_keep
 from blixard.state.pools.disks import root_disk
@@ -51,6 +52,7 @@ async def _install_root_image(ports: ReconcilePorts, record: VmRecord, staged: s
     """Replace the root disk in an RBD pool with the staged disk, unless that has been done."""
     disk, driver = str(ports.pools.paths.files(record).disk), ports.backend.storage(staged)
     if await driver.exists(staged):
+        await retire_copy(ports.backend, ports.pools.paths, record.location.pool, disk)
         await driver.remove_root_disk(disk)
     await driver.rename(staged, disk)
     await driver.remove_unused_bases(disk, images_to_keep(ports.state(), record.location.pool))

@@ -23,6 +23,7 @@ from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL, ReportVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Firmware, Power, SnapshotState
+from blixard.reconcile.pools.foreign_snapshots import claim_snapshot_name
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step
 from blixard.state.pools.disks import disks_of
@@ -170,13 +171,15 @@ class SnapshotReconciler:
                 if taking:
                     _check_firmware(record, self._ports.state().level)
                     await self._require_all_volumes(record)
-                    await backend.snapshot_create(
-                        self._uuid,
-                        snapshot.name,
-                        snapshot.description,
-                        disk_only=record.snapshot_scope(snapshot.name).disk_only,
-                        quiesce=record.spec.quiesce_backups is not Quiesce.NEVER,
-                    )
+                    paths = self._ports.pools.paths
+                    async with claim_snapshot_name(backend, paths, record, snapshot):
+                        await backend.snapshot_create(
+                            self._uuid,
+                            snapshot.name,
+                            snapshot.description,
+                            disk_only=record.snapshot_scope(snapshot.name).disk_only,
+                            quiesce=record.spec.quiesce_backups is not Quiesce.NEVER,
+                        )
                 else:
                     await backend.snapshot_delete(self._uuid, snapshot.name)
             except BlixardError as error:

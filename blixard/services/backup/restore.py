@@ -28,6 +28,7 @@ from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
 from blixard.reconcile.backup.operations import OperationRun
+from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots
 from blixard.security import secretbox
 from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.operations import (
@@ -47,6 +48,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.register import created_vm
 from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
+from blixard.state.pools.disks import access_blocker, disks_of
 
 
 class RestoreService:
@@ -125,6 +127,7 @@ class RestoreService:
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
+            await _check_no_foreign_snapshots(node_ctx, planned_vm)
             writer = RestoreWriter(
                 node_ctx, handle, manifest.body, steps.progress, restore_plan.disk_pools
             )
@@ -252,6 +255,28 @@ async def _decrypt_user_data(
             field="without_user_data",
         )
     return box.open(sealed, user_data_of(manifest.backup.uuid))
+
+
+async def _check_no_foreign_snapshots(node_ctx: NodeContext, planned_vm: VmRecord) -> None:
+    """Reject the restore if it would replace a disk that has an operator's snapshots."""
+    state = node_ctx.state
+    if (old := state.vms.get(planned_vm.uuid)) is None or not planned_vm.restoring:
+        return
+    own = {snapshot.name for snapshot in old.kept_snapshots}
+    replaced = [
+        disk
+        for disk in disks_of(state, old)
+        if disk.ref.uuid in {old.uuid, *planned_vm.restoring.volumes}
+        # A pool that is lost must not prevent the restore.
+        if not access_blocker(state, [disk.location.pool], node_ctx.node)
+    ]
+    await refuse_foreign_snapshots(
+        node_ctx.hypervisor(),
+        node_ctx.disk_paths,
+        replaced,
+        "the restore",
+        lambda name: name not in own,
+    )
 
 
 async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestorePlan) -> None:

@@ -19,9 +19,10 @@ async def check_ceph_pool(
     """Connect to Ceph from this node."""
     connection = connection_to(request.spec, "", request.ceph_key)
     try:
-        await probe.check_response(connection)
-        await probe.check_writable(connection)
-        status = await probe.read_status(connection)
+        if connection.namespace or connection.is_secure:
+            driver = ctx.node_ctx.hypervisor().drivers.of_network_pool(request.spec)
+            await driver.prepare_host(request.spec)
+        status = await probe.check_settings(connection)
     except BlixardError as error:
         return r.CheckCephPoolReply(problem=error.message)
     return r.CheckCephPoolReply(identity=status.identity)

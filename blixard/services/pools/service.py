@@ -12,7 +12,15 @@ from msgspec.structs import asdict, replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.pool import ANY_TENANT, Pool, PoolNode, PoolRecord, PoolReport, PoolSpec
+from blixard.model.pool import (
+    ANY_TENANT,
+    CEPH_OPTIONS,
+    Pool,
+    PoolNode,
+    PoolRecord,
+    PoolReport,
+    PoolSpec,
+)
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.services.base.context import CallContext, Decision
@@ -25,6 +33,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 from blixard.state.pools import disks, fencing
+from blixard.state.pools.records import fixed_fields
 
 EXAMINE_SECONDS = 8.0
 """How long SetPool waits for the nodes to check the pool.
@@ -126,6 +135,9 @@ async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | No
 def _merged(request: r.SetPoolRequest, old: PoolSpec) -> PoolSpec:
     """Return the old definition with the requested fields, in its canonical form."""
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
+    if not request.update_mask:
+        # A client that predates these fields must not turn secure mode off by omitting them.
+        given |= {field: given[field] or getattr(old, field) for field in CEPH_OPTIONS}
     spec = ceph.canonical_spec(replace(old, **given))
     if not (spec.path or spec.is_rbd):
         raise invalid("spec.path", "missing: name the pool's directory, such as /mnt/fast")
@@ -157,13 +169,17 @@ async def _test_connection(ctx: CallContext, request: r.SetPoolRequest) -> None:
         return
     spec = _merged(request, PoolSpec(name=request.spec.name) if old is None else old.spec)
     key = _new_key(ctx, request, spec, old)
-    if not spec.is_rbd or (old is not None and old.spec.ceph_pool != spec.ceph_pool):
-        return  # The state's rule refuses a change of the driver or of the Ceph pool.
+    if not spec.is_rbd or (old is not None and _differ(old.spec, spec, fixed_fields(old.spec))):
+        return  # The state's rule refuses a change of a fixed field.
     if old is not None and old.ceph_key and not key:
-        if old.spec.ceph_monitors == spec.ceph_monitors:
+        if not _differ(old.spec, spec, ("ceph_monitors", *CEPH_OPTIONS)):
             return
         key = ctx.node_ctx.secrets.open(old.ceph_key, ceph_key_of(old.id))
     await require_usable(ctx, spec, key, old)
+
+
+def _differ(old: PoolSpec, new: PoolSpec, fields: tuple[str, ...]) -> bool:
+    return any(getattr(old, field) != getattr(new, field) for field in fields)
 
 
 def _is_visible(ctx: CallContext, pool: PoolRecord) -> bool:

@@ -16,7 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import invalid
-from blixard.model.pool import PoolSpec
+from blixard.model.pool import CEPH_OPTIONS, PoolSpec
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule, optional
 
@@ -72,8 +72,9 @@ def canonical_spec(spec: PoolSpec) -> PoolSpec:
 
     :raises BlixardError: INVALID_ARGUMENT if the fields do not fit the driver.
     """
+    spec = replace(spec, **{name: getattr(spec, name) or UNSET for name in CEPH_OPTIONS})
     if not spec.is_rbd:
-        for name in _CEPH_FIELDS:
+        for name in (*_CEPH_FIELDS, *CEPH_OPTIONS):
             if getattr(spec, name):
                 raise invalid(f"spec.{name}", "applies only to a pool with the driver rbd")
         return replace(spec, **dict.fromkeys(("driver", *_CEPH_FIELDS), UNSET))
@@ -84,6 +85,8 @@ def canonical_spec(spec: PoolSpec) -> PoolSpec:
         if not getattr(spec, name):
             raise invalid(f"spec.{name}", "missing: required for a pool with the driver rbd")
     monitors = {_canonical_monitor(text, "spec.ceph_monitors") for text in spec.ceph_monitors or ()}
+    if spec.ceph_secure and any(monitor.endswith(":6789") for monitor in monitors):
+        raise invalid("spec.ceph_monitors", "port 6789 has no secure mode: use port 3300")
     user = (spec.ceph_user or "").removeprefix("client.")
     _check_name(user, "spec.ceph_user")
     return replace(spec, shared=True, ceph_monitors=tuple(sorted(monitors)), ceph_user=user)

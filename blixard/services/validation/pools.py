@@ -56,6 +56,9 @@ SPEC: Mapping[str, Rule] = {
     "ceph_monitors": ceph.MONITORS,
     "ceph_pool": ceph.NAME,
     "ceph_user": ceph.NAME,
+    "ceph_data_pool": ceph.NAME,
+    "ceph_namespace": ceph.NAME,
+    "ceph_secure": NO_RULE,
 }
 
 

@@ -17,6 +17,7 @@ from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.placement import PlacementRules
+from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
@@ -94,6 +95,10 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
     if isinstance(request, r.SetPoolRequest) and (request.spec.is_rbd or request.ceph_key):
         yield "spec.driver", c.RBD_LEVEL
+    if isinstance(spec, PoolSpec):
+        yield from (
+            (f"spec.{name}", CEPH_OPTIONS_LEVEL) for name in CEPH_OPTIONS if getattr(spec, name)
+        )
     if not isinstance(spec, VmSpec):
         return
     yield from required_levels(spec)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import asdict, replace
 
 from blixard.model.errors import Code
-from blixard.model.pool import PoolRecord, PoolSpec
+from blixard.model.pool import CEPH_OPTIONS, PoolRecord, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.state.cluster import ClusterState
@@ -97,15 +97,22 @@ def put_audit_fields(before: ClusterState, command: c.Command, body: PutPool) ->
     """Return the audit fields: the names of the fields that changed."""
     old = before.pools.get(body.spec.name)
     if old is None and body.spec.is_rbd:
-        return ("created", "driver=rbd", f"ceph_pool={body.spec.ceph_pool}")
+        options = (f"{key}={value}" for key in CEPH_OPTIONS if (value := getattr(body.spec, key)))
+        return ("created", "driver=rbd", f"ceph_pool={body.spec.ceph_pool}", *options)
     if old is None:
         return ("created", f"path={body.spec.path}", *(("shared",) if body.spec.shared else ()))
     changed = (key for key, value in asdict(body.spec).items() if value != getattr(old.spec, key))
     return (*changed, *(("ceph_key",) if body.ceph_key else ()))
 
 
+def fixed_fields(spec: PoolSpec) -> tuple[str, ...]:
+    """Return the fields that cannot change, because they say where the existing disks are."""
+    data_pool = ("ceph_data_pool",) if spec.ceph_data_pool else ()
+    return ("driver", "path", "shared", "ceph_pool", "ceph_namespace", *data_pool)
+
+
 def _check_change(state: ClusterState, old: PoolSpec, new: PoolSpec) -> None:
-    for field in ("driver", "path", "shared", "ceph_pool"):
+    for field in fixed_fields(old):
         if getattr(old, field) != getattr(new, field):
             raise Refused(
                 Code.FAILED_PRECONDITION,

@@ -172,7 +172,10 @@ function setPool({ spec, update_mask, create_only, ceph_key }) {
   const quota = quotas_mib && (sizes.length ? sizes.map((pair) => pair.join("=")) : [""]);
   const options = { name, ...flags, ...cephOptions, nodes, quotas, ...(flags.tenant === "" && { tenant: "*" }) };
   const node = nodes?.length === 0 ? [""] : nodes;
-  const negated = { "no-plain-directory": !create_only && flags.plain_directory === false };
+  const negated = {
+    "no-plain-directory": !create_only && flags.plain_directory === false,
+    "no-ceph-secure": !create_only && flags.ceph_secure === false,
+  };
   return {
     task: task(create_only ? "Create the pool" : "Change the pool", name, "pool", options),
     commands: [

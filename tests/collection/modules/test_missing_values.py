@@ -42,7 +42,8 @@ HARMLESS = {
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
     "OFFSITE_COPY": "store node every cluster_state paused",
     "POLICY": "text",
-    "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key",
+    "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
+    "ceph_data_pool ceph_namespace ceph_secure",
     "SECURITY_GROUP": "description ingress.description egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "

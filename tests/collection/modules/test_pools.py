@@ -43,6 +43,8 @@ def test_an_rbd_pool_is_managed_idempotently(task: Task, rbd_pool: CephConnectio
         "driver": "rbd",
         "ceph_monitors": list(rbd_pool.monitors),
         "ceph_pool": rbd_pool.pool,
+        "ceph_data_pool": rbd_pool.pool,
+        "ceph_secure": False,
         "ceph_user": f"client.{rbd_pool.user}",
     }
     assert pool(fails=True, **options)["msg"].startswith("ceph_key: missing")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import AsyncIterator
 from copy import deepcopy
 from pathlib import Path
@@ -352,3 +353,20 @@ async def test_export_includes_the_image(host: LibvirtHost, pool: RbdPool) -> No
     with (exported := host.root / "exported").open("w+b") as file:
         assert await host.backend.export_disk(guest.uuid, file.fileno(), keep_going) == "qcow2"
     assert differing_sectors(pool.read(str(exported)), guest.expected[ROOT]) == []
+
+
+@pytest.mark.long
+async def test_a_saved_guest_resumes_with_a_new_user(host: LibvirtHost, pool: RbdPool) -> None:
+    guest = await Guest(host, pool, RBD, RBD).create()
+    await host.backend.start(guest.uuid)
+    host.virsh("managedsave", guest.uuid)
+    rights = ("mon", "profile rbd", "osd", f"profile rbd pool={pool.connection.pool}")
+    key = pool.ceph("auth", "get-or-create-key", "client.successor", *rights).strip()
+    connection = dataclasses.replace(pool.connection, user="successor", key=key)
+    host.backend.use_rbd_pools(lambda pool_id: connection)
+
+    await host.backend.start(guest.uuid)
+    assert "restored" in host.virsh("domstate", "--reason", guest.uuid)
+    await guest.write()
+    await host.backend.undefine(guest.uuid, guest.domain.directory)
+    guest.check_disks()

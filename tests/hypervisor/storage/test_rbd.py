@@ -80,3 +80,26 @@ async def test_images_of_other_clusters_and_programs_are_left_alone(
             await driver.remove_volume(f"rbd:{foreign}")
         assert (len(images), other.images()) == (2, images)
     pool.ceph.rbd("rm", "--no-progress", foreign)  # fails if the image is gone
+
+
+@pytest.mark.long
+async def test_a_disk_with_an_operators_clone_keeps_all_snapshots(pool: RbdPool) -> None:
+    driver, path = driver_for(pool), str(pool.layout.volume(str(uuid.uuid4())))
+    rbd, spec, clone = pool.ceph.rbd, path.removeprefix("rbd:"), f"{pool.connection.pool}/clone"
+    await driver.create_volume(path, MIB)
+    for name in ("_nightly", "golden", f"_backup.{'0' * 24}"):
+        rbd("snap", "create", f"{spec}@{name}")
+    rbd("clone", "--rbd-default-clone-format=2", f"{spec}@golden", clone)
+    with pytest.raises(BlixardError, match="has clones"):
+        await driver.remove_volume(path)
+
+    await driver.retire(path)
+    await driver.remove_unused_bases(path, ())
+    (name,) = pool.images()
+    kept = path + name[name.index(".replaced-") :]
+    assert await driver.snapshots(kept) == ["_nightly", "golden"]
+
+    rbd("rm", clone)
+    rbd("snap", "purge", kept.removeprefix("rbd:"))
+    await driver.remove_unused_bases(path, ())
+    assert pool.images() == []

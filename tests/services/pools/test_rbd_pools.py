@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import socket
+import struct
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.problem import Problem, ProblemKind
 from blixard.observability.redaction import redact_text
+from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from blixard.state.pools.fencing import takeover_blocker
 from tests.support.clusters.in_process_node import InProcessNode
@@ -24,6 +28,7 @@ from tests.support.storage.ceph import Ceph, rbd_pool_spec
 pytestmark = pytest.mark.slow
 
 OTHER_KEY = "AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA=="
+FUTURE_KEY = base64.b64encode(struct.pack("<H8xH", 99, 32) + bytes(32)).decode()
 
 
 async def put(node: InProcessNode, spec: PoolSpec, key: str = "", **fields: Any) -> r.PoolReply:
@@ -62,6 +67,11 @@ async def test_a_pool_reports_its_capacity_and_stores_its_key_encrypted(
     ("changes", "key", "expected"),
     [
         ({}, OTHER_KEY, "Ceph rejects the user"),
+        ({}, FUTURE_KEY, "Ceph client is too old for the type of the pool's key"),
+        ({"ceph_namespace": "missing"}, "", "run 'rbd namespace create vms/missing'"),
+        pytest.param(
+            {"ceph_data_pool": "missing"}, "", "Ceph has no pool missing", marks=pytest.mark.long
+        ),
         ({"ceph_pool": "missing"}, "", "Ceph has no pool missing"),
         ({"ceph_monitors": ("127.0.0.1:{closed}",)}, "", "no Ceph monitor answers at 127.0.0.1:"),
     ],
@@ -157,6 +167,8 @@ async def test_a_user_who_may_not_blocklist_makes_the_pool_unsafe(
         ("ceph_monitors", ("--conf=/etc/passwd",)),
         ("ceph_monitors", ()),
         ("ceph_pool", "vms/other"),
+        ("ceph_namespace", "a/b"),
+        ("ceph_data_pool", "--pool"),
         ("ceph_user", "-admin"),
         ("path", "/mnt/ceph"),
     ],
@@ -172,3 +184,23 @@ async def test_invalid_settings_are_refused_before_any_connection(
 
 def test_a_key_is_redacted_from_logs(rbd_pool: CephConnection) -> None:
     assert redact_text(f"key = {rbd_pool.key}, {rbd_pool}") == f"key = [redacted], {rbd_pool}"
+
+
+@pytest.mark.long
+async def test_options_survive_an_older_client_and_cannot_hide_disks(
+    empty: InProcessNode, rbd_pool: CephConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.hypervisor.ceph.secure_mode.CONFIGURATION", tmp_path / "ceph.conf")
+    plain = rbd_pool_spec(rbd_pool)
+    spec = replace(plain, ceph_secure=True, ceph_data_pool=rbd_pool.pool)
+    with pytest.raises(BlixardError, match="level 21"):
+        check_levels(replace(empty.state, level=20), r.SetPoolRequest(spec=spec), 0)
+    await put(empty, spec, rbd_pool.key)
+    assert not (await put(empty, plain)).changed
+    for field in ("ceph_data_pool", "ceph_namespace"):
+        with pytest.raises(BlixardError, match="cannot change"):
+            await put(empty, replace(spec, **{field: "other"}))
+    with pytest.raises(BlixardError, match="port 6789 has no secure mode"):
+        await put(empty, replace(spec, ceph_monitors=("127.0.0.1:6789",)))
+    await put(empty, replace(spec, ceph_secure=False), update_mask=("ceph_secure",))
+    assert empty.state.pools["ceph"].spec == replace(spec, ceph_secure=UNSET)

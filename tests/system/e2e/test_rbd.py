@@ -16,6 +16,7 @@ import pytest
 from blixard.client import Client
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model import requests as r
+from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.problem import ProblemKind
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
@@ -237,3 +238,34 @@ def test_a_full_pool_stalls_only_its_guests_and_its_disks_can_be_deleted(site: S
         site.ceph(*set_quota, "0")
     write_as_guest(kept, 8, 2 * MIB)
     site.check_content(client.vm(kept).uuid, f"7 {MIB} 4096", f"8 {2 * MIB} 4096")
+
+
+def test_an_operators_snapshots_are_not_destroyed(site: Site) -> None:
+    client, name = site.client, site.start("snapshotted", disk_mib=16, disks=(DiskSpec("logs", 8),))
+    root, volume = site.image(client.vm(name).uuid), site.image(client.volume("logs").uuid)
+    refusal = r"outside Blixard \(before-upgrade\)"
+    client.backup_vm(name)
+    site.ceph.rbd("snap", "create", f"{volume}@before-upgrade")
+    before = site.ceph.rbd("snap", "ls", volume)
+    for _ in ("running", "stopped"):
+        client.create_snapshot(name, "before-upgrade", disk_only=True)
+        with pytest.raises(BlixardError, match=refusal):
+            client.wait_snapshot(name, "before-upgrade")
+        client.stop_vm(name, force=True)
+        client.wait_vm(name, [WaitCondition.STOPPED], timeout_seconds=SECONDS)
+    client.create_snapshot(name, "own")
+    client.wait_snapshot(name, "own")
+    for snapshot in ("before-upgrade", "own"):
+        client.delete_snapshot(name, snapshot)
+    wait_until(lambda: not client.vm(name).snapshots, "the snapshots are deleted", SECONDS)
+    with pytest.raises(BlixardError, match=refusal):
+        client.restore_vm(name, replace=True, power=Power.STOPPED)
+    assert site.ceph.rbd("snap", "ls", volume) == before
+
+    site.ceph.rbd("snap", "rm", f"{volume}@before-upgrade")
+    client.restore_vm(name, replace=True, power=Power.STOPPED)
+    client.wait_vm(name, [WaitCondition.DEFINED], timeout_seconds=SECONDS)
+    site.ceph.rbd("snap", "create", f"{root}@nightly")
+    client.update_vm(VmSpec(name=name, pool=""), update_mask=["pool"])
+    wait_until(lambda: "Blixard (nightly)" in repr(client.vm(name)), "the move fails", SECONDS)
+    assert "nightly" in site.ceph.rbd("snap", "ls", root)

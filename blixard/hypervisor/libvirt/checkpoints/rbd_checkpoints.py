@@ -20,10 +20,8 @@ from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
 from blixard.hypervisor.storage.copying import first_error
 from blixard.hypervisor.storage.rbd import RbdDriver
+from blixard.hypervisor.storage.rbd_images import CHECKPOINT_PREFIX
 from blixard.model.errors import BlixardError
-
-_PREFIX = "_"
-"""Begins the name of a checkpoint's snapshot. The name of a user's snapshot cannot begin so."""
 
 _log = structlog.get_logger(__name__)
 
@@ -34,7 +32,7 @@ def transaction_actions(domain_disks: DomainDisks, checkpoint: str) -> list[dict
     QEMU holds back the guest's requests until the transaction ends, so all disks are captured at
     the same point in time.
     """
-    name = _PREFIX + checkpoint
+    name = CHECKPOINT_PREFIX + checkpoint
     return [
         {"type": "blockdev-snapshot-internal-sync", "data": {"device": disk.node, "name": name}}
         for disk in domain_disks.writable
@@ -63,7 +61,7 @@ class RbdCheckpoints:
         """Take the checkpoint of the disks that `transaction_actions` does not cover."""
         for disk in domain_disks.disks:
             if is_rbd(disk.path) and (disk.read_only or domain_disks.domain_id is None):
-                await self._driver.create_snapshot(disk.path, _PREFIX + checkpoint)
+                await self._driver.create_snapshot(disk.path, CHECKPOINT_PREFIX + checkpoint)
 
     @asynccontextmanager
     async def open_readers(
@@ -84,9 +82,9 @@ class RbdCheckpoints:
             readers: dict[str, DiskReader] = {}
 
             async def open_reader(disk: ObservedDisk) -> None:
-                earlier = _PREFIX + since if since in disk.bitmaps else ""
+                earlier = CHECKPOINT_PREFIX + since if since in disk.bitmaps else ""
                 reader = await stack.enter_async_context(
-                    self._driver.open_reader(disk.path, _PREFIX + checkpoint, earlier)
+                    self._driver.open_reader(disk.path, CHECKPOINT_PREFIX + checkpoint, earlier)
                 )
                 readers[disk.path] = _SessionReader(reader, hold)
 
@@ -101,14 +99,14 @@ class RbdCheckpoints:
         """Delete the selected checkpoints."""
         for path in filter(is_rbd, paths):
             for name in filter(is_selected, await self._names(path)):
-                await self._driver.delete_snapshot(path, _PREFIX + name)
+                await self._driver.delete_snapshot(path, CHECKPOINT_PREFIX + name)
 
     async def _drop_outdated(self, disks: Iterable[ObservedDisk], chain: str, since: str) -> None:
         async def drop(disk: ObservedDisk) -> None:
             try:
                 for name in disk.bitmaps:
                     if chain_of(name) == chain and name != since:
-                        await self._driver.delete_snapshot(disk.path, _PREFIX + name)
+                        await self._driver.delete_snapshot(disk.path, CHECKPOINT_PREFIX + name)
             except BlixardError as error:  # The chain's next checkpoint tries again.
                 _log.warning("failed to delete an outdated checkpoint", error=error.message)
 
@@ -117,7 +115,11 @@ class RbdCheckpoints:
 
     async def _names(self, path: str) -> list[str]:
         snapshots = await self._driver.image(path).snapshots()
-        names = (name.removeprefix(_PREFIX) for name in snapshots if name.startswith(_PREFIX))
+        names = (
+            name.removeprefix(CHECKPOINT_PREFIX)
+            for name in snapshots
+            if name.startswith(CHECKPOINT_PREFIX)
+        )
         return list(filter(chain_of, names))
 
 

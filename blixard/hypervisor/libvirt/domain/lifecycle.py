@@ -120,7 +120,9 @@ def start(
             )
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
-        nics = _update_saved(domain, definition.nics) if is_saved(domain) else definition.nics
+        nics = definition.nics
+        if is_saved(domain):
+            nics = _update_saved(connect, domain, nics, find_connection)
         check_security_groups(uuid, nics, networks)
         check_former_networks(nics, definition.nics, networks)
         prepare(connect, nics, networks, owner, definition.addresses)
@@ -312,8 +314,10 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
     domain.openConsole(None, stream, flags)
 
 
-def _update_saved(domain: Any, current: tuple[NicDefinition, ...]) -> tuple[NicDefinition, ...]:
-    """Update a managed save to the VM's current networks, and tune its disks.
+def _update_saved(
+    connect: Any, domain: Any, current: tuple[NicDefinition, ...], find_connection: ConnectionLookup
+) -> tuple[NicDefinition, ...]:
+    """Update a managed save to the VM's current networks and Ceph connections, and tune its disks.
 
     Return the NICs that the guest starts with.
     """
@@ -323,7 +327,8 @@ def _update_saved(domain: Any, current: tuple[NicDefinition, ...]) -> tuple[NicD
         if error.get_error_code() != libvirt.VIR_ERR_OPERATION_FAILED:
             raise
         return current  # libvirt discards an incomplete save file, and boots the guest
-    if use_current_networks(saved, current) | tune_disks(saved):
+    has_new_connection = rbd_disks.prepare(connect, saved, find_connection)
+    if use_current_networks(saved, current) | tune_disks(saved) | has_new_connection:
         domain.managedSaveDefineXML(to_xml(saved))
     return read_nics(saved)
 

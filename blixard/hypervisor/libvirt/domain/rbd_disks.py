@@ -14,6 +14,7 @@ from xml.etree.ElementTree import Element
 
 import libvirt
 
+from blixard.hypervisor.ceph import secure_mode
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.xml import rbd
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
@@ -25,6 +26,8 @@ def define_secrets(
 ) -> None:
     """Define the secrets for those of `paths` that are RBD disks."""
     for connection in set(map(find_connection, filter(is_rbd, paths))):
+        if connection.is_secure:
+            secure_mode.install_configuration()
         secret = connect.secretDefineXML(rbd.secret_xml(connection))
         secret.setValue(base64.b64decode(connection.key))
 

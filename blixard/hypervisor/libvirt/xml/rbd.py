@@ -11,6 +11,7 @@ from collections.abc import Callable
 from uuid import UUID
 from xml.etree.ElementTree import Element, SubElement
 
+from blixard.hypervisor.ceph import secure_mode
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
@@ -40,13 +41,15 @@ def rbd_sources(root: Element) -> dict[str, Element]:
 
 
 def set_connections(root: Element, find_connection: ConnectionLookup) -> bool:
-    """Write the current monitors and user into each RBD source. Return whether any differed."""
+    """Write the current connection settings into each RBD source. Return whether any differed."""
     changed = False
     for path, source in rbd_sources(root).items():
         connection, before = find_connection(path), _connection_settings(source)
-        source[:] = [child for child in source if child.tag not in {"host", "auth"}]
+        source[:] = [child for child in source if child.tag not in {"host", "config", "auth"}]
         for monitor in connection.monitors:
             SubElement(source, "host", _host_attributes(monitor))
+        if connection.is_secure:
+            SubElement(source, "config", file=str(secure_mode.CONFIGURATION))
         auth = SubElement(source, "auth", username=connection.user)
         SubElement(auth, "secret", type="ceph", uuid=secret_uuid(connection))
         changed |= _connection_settings(source) != before
@@ -85,4 +88,6 @@ def _host_attributes(monitor: str) -> dict[str, str]:
 
 
 def _connection_settings(source: Element) -> list[dict[str, str]]:
-    return [part.attrib for tag in ("host", "auth", "secret") for part in source.iter(tag)]
+    return [
+        part.attrib for tag in ("host", "config", "auth", "secret") for part in source.iter(tag)
+    ]

@@ -12,7 +12,8 @@ from ansible_collections.blixard.core.plugins.module_utils._deletion import dele
 from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
-FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory", "driver", "ceph_monitors", "ceph_pool", "ceph_user")
+CEPH_FIELDS = ("ceph_monitors", "ceph_pool", "ceph_user", "ceph_data_pool", "ceph_namespace", "ceph_secure")
+FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory", "driver", *CEPH_FIELDS)
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:

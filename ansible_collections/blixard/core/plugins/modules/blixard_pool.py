@@ -44,6 +44,20 @@ options:
     description: The name of the pool in Ceph. Required for a new RBD pool, and cannot change.
     type: str
     version_added: 0.16.0
+  ceph_data_pool:
+    description: The Ceph pool for the data of new disks, such as an erasure-coded pool. Cannot change once it is set.
+    type: str
+    version_added: 0.17.0
+  ceph_namespace:
+    description: The RBD namespace of the disks. Needs libvirt 11.6 or later on the pool's nodes. Cannot change.
+    type: str
+    version_added: 0.17.0
+  ceph_secure:
+    description:
+      - Whether to insist on Ceph's secure mode, which encrypts all traffic.
+      - A running guest follows a change when it is started again or migrated.
+    type: bool
+    version_added: 0.17.0
   ceph_user:
     description: The Ceph user, with or without the prefix C(client.). Required for a new RBD pool.
     type: str
