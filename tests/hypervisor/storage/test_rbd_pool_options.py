@@ -126,23 +126,6 @@ async def test_an_unsuitable_data_pool_is_refused(
         await probe.check_settings(replace(erasure_coded, pool="vms-data", data_pool=""))
 
 
-async def test_secure_mode_refuses_osds_without_encryption(
-    ceph: Ceph, erasure_coded: CephConnection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("blixard.hypervisor.storage.rbd_images.IO_SECONDS", 10)
-    secure = replace(erasure_coded, is_secure=True)
-    await (node := Node(secure)).write()
-    ceph("tell", "osd.*", "config", "set", "ms_service_mode", "crc")
-    try:
-        await probe.check_response(erasure_coded)
-        with pytest.raises(BlixardError, match="ms_service_mode includes secure"):
-            await probe.check_response(secure)
-        with pytest.raises(BlixardError):
-            await node.driver.image(node.disk).serve().__aenter__()
-    finally:
-        ceph("tell", "osd.*", "config", "set", "ms_service_mode", "crc secure")
-
-
 async def test_an_unknown_blocklist_format_makes_the_pool_unsafe(
     erasure_coded: CephConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,3 +150,21 @@ async def test_any_silent_osd_is_noticed(
         monkeypatch.setattr(rbd_health, "SILENT_OSD_SECONDS", 0)
         assert "OSDs do not answer" in (await node.examine()).problem
     assert not (await node.examine()).problem
+
+
+async def test_secure_mode_refuses_osds_without_encryption(
+    ceph: Ceph, erasure_coded: CephConnection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This test is the last, because the OSDs need a while to recover from the change."""
+    monkeypatch.setattr("blixard.hypervisor.storage.rbd_images.IO_SECONDS", 10)
+    secure = replace(erasure_coded, is_secure=True)
+    await (node := Node(secure)).write()
+    ceph("tell", "osd.*", "config", "set", "ms_service_mode", "crc")
+    try:
+        await probe.check_response(erasure_coded)
+        with pytest.raises(BlixardError, match="ms_service_mode includes secure"):
+            await probe.check_response(secure)
+        with pytest.raises(BlixardError):
+            await node.driver.image(node.disk).serve().__aenter__()
+    finally:
+        ceph("tell", "osd.*", "config", "set", "ms_service_mode", "crc secure")
