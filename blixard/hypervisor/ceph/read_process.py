@@ -15,7 +15,8 @@ import sys
 
 def main(arguments: list[str]) -> None:
     """Read COUNT objects in each pool."""
-    options = dict(text[2:].split("=", 1) for text in arguments if text.startswith("--"))
+    pairs = (text[2:].split("=", 1) for text in arguments if text.startswith("--"))
+    options = {name.replace("-", "_"): value for name, value in pairs}
     count, namespace, *pools = arguments[len(options) :]
     user, file = options.pop("id"), options.pop("conf")
     with importlib.import_module("rados").Rados(user, conffile=file, conf=options) as cluster:
