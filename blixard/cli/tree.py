@@ -274,7 +274,7 @@ _CLUSTER = Group(
         ),
         "High availability": (_HA,),
         "Disaster recovery": (
-            *_commands("cluster.members", "backup locate"),
+            *_commands("cluster.members", "backup locate resync"),
             _RECOVERY,
             *_commands("vm.deleted", "retention"),
         ),

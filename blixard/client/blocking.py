@@ -246,6 +246,7 @@ class Client:
     members = _blocking(AsyncClient.members)
     set_member_role = _blocking(AsyncClient.set_member_role)
     remove_member = _blocking(AsyncClient.remove_member)
+    resync_state = _blocking(AsyncClient.resync_state)
     transfer_leadership = _blocking(AsyncClient.transfer_leadership)
     enter_cluster = _blocking(AsyncClient.enter_cluster)
     leave_cluster = _blocking(AsyncClient.leave_cluster)

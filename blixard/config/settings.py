@@ -610,6 +610,15 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
     snapshot_every_entries: Annotated[
         int, _meta("Log entries between two snapshots.", unit="entries", ge=1, le=10_000_000)
     ] = 10000
+    state_check_seconds: Annotated[
+        int,
+        _meta(
+            "Time between two comparisons of the nodes' states. The leader's value applies.",
+            unit="seconds",
+            ge=60,
+            le=86_400,
+        ),
+    ] = 300
     result_window_seconds: Annotated[
         int,
         _meta(

@@ -51,6 +51,7 @@ from blixard.reconcile.backup.operations import BackupOperations, OperationPorts
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
+from blixard.reconcile.cluster.state_check_loop import StateCheckLoop
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
@@ -275,6 +276,9 @@ class NodeRuntime:
             latest_load=self.node_ctx.latest_load,
             on_failure=on_failure,
         )
+        self._state_check_loop = StateCheckLoop(
+            member_ports, node.machine, settings.consensus.state_check_seconds, on_failure
+        )
         self._notification_loops = NotificationLoops(
             node,
             membership,
@@ -292,6 +296,7 @@ class NodeRuntime:
     def start_cluster_loops(self) -> None:
         """Start the loops that manage the cluster while this node is the leader."""
         self.cluster_loops.start()
+        self._state_check_loop.start()
         if not self._is_witness:  # A witness cannot decrypt the secrets of a target.
             self._notification_loops.start()
         self._cluster_loops_started = True
@@ -356,6 +361,7 @@ class NodeRuntime:
             for loop in (
                 self._image_loop,
                 self.cluster_loops,
+                self._state_check_loop,
                 self._offsite_loop,
                 self._findings_loop,
                 self._operation_loop,
@@ -385,6 +391,7 @@ class NodeRuntime:
         await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
+        metrics.state_checked_index.set(max((d.index for d in node.machine.digests), default=0))
         update_backup_store_gauges(metrics, node_ctx.backups)
         update_notification_gauges(metrics.notifications, node.state.notifications)
         update_offsite_gauges(metrics, node.state, node_ctx.now_ms())

@@ -22,6 +22,7 @@ class ProblemKind(StrEnum):
     """
 
     NO_QUORUM = "no_quorum"
+    STATE_DIVERGED = "state_diverged"
     NODE_UNREACHABLE = "node_unreachable"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"

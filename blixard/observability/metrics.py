@@ -91,6 +91,11 @@ class Metrics:
             "Index of the last log entry applied to the state.",
             registry=self.registry,
         )
+        self.state_checked_index = Gauge(
+            "blixard_state_checked_index",
+            "Log index at which this node last hashed its state for comparison, or 0.",
+            registry=self.registry,
+        )
         self.commit_seconds = Histogram(
             "blixard_consensus_commit_seconds",
             "Time from a proposal to its durable commit.",

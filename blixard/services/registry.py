@@ -19,6 +19,7 @@ from blixard.services.base.call import Call
 from blixard.services.base.rpc import BoundHandler, Handler, Rpc
 from blixard.services.capacity_warnings import with_capacity_warnings
 from blixard.services.cluster import rpcs as cluster
+from blixard.services.cluster.resync import ResyncService
 from blixard.services.cluster.service import ClusterService
 from blixard.services.guest import rpcs as guest
 from blixard.services.ha import rpcs as ha
@@ -105,6 +106,7 @@ def build_handlers(
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         DrillService: DrillService(import_tracker),
         ClusterService: ClusterService(readiness),
+        ResyncService: ResyncService(),
         ProblemService: problem_service,
         PlaybookService: PlaybookService(),
         SupportArchiveService: SupportArchiveService(route),

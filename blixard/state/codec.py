@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.balancing import BalancingRecord
@@ -147,7 +147,16 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
 
     The encoder holds the GIL, so encoding 100,000 records in one call would delay Raft heartbeats.
     """
-    yield from _encode_incrementally(
+    tables = _tables(state)
+    yield _container_header(0x80, 0xDE, len(tables))
+    for name, value in tables.items():
+        yield _encoder.encode(name)
+        yield from _encode_table(name, value)
+
+
+def _tables(state: ClusterState) -> dict[str, object]:
+    """Return the contents of the state's snapshot, by field name."""
+    return _set_fields(
         Snapshot(
             format=FORMAT,
             cluster_id=state.cluster_id,
@@ -217,25 +226,21 @@ def _interruptible_list(records: Iterable[T]) -> list[T]:
     return [record for record in records]  # noqa: C416
 
 
-def _encode_incrementally(snapshot: Snapshot) -> Iterator[bytes]:
-    """Yield the msgpack encoding of ``snapshot``, RECORDS_PER_PART records at a time."""
-    fields = [
-        (name, value)
-        for name in Snapshot.__struct_fields__
-        if (value := getattr(snapshot, name)) is not UNSET
-    ]
-    yield _container_header(0x80, 0xDE, len(fields))
-    for name, value in fields:
-        yield _encoder.encode(name)
-        if isinstance(value, list):
-            yield _container_header(0x90, 0xDC, len(value))
-            for start in range(0, len(value), RECORDS_PER_PART):
-                piece = value[start : start + RECORDS_PER_PART]
-                if name == "vms":
-                    piece = [stored(vm) for vm in piece]
-                yield _encoder.encode(piece)[len(_container_header(0x90, 0xDC, len(piece))) :]
-        else:
-            yield _encoder.encode(value)
+def _set_fields(snapshot: Snapshot) -> dict[str, object]:
+    return {name: value for name, value in asdict(snapshot).items() if value is not UNSET}
+
+
+def _encode_table(name: str, value: object) -> Iterator[bytes]:
+    """Yield the msgpack encoding of a field of `Snapshot`, RECORDS_PER_PART records at a time."""
+    if not isinstance(value, list):
+        yield _encoder.encode(value)
+        return
+    yield _container_header(0x90, 0xDC, len(value))
+    for start in range(0, len(value), RECORDS_PER_PART):
+        piece = value[start : start + RECORDS_PER_PART]
+        if name == "vms":
+            piece = [stored(vm) for vm in piece]
+        yield _encoder.encode(piece)[len(_container_header(0x90, 0xDC, len(piece))) :]
 
 
 def _container_header(fix_tag: int, tag: int, count: int) -> bytes:
@@ -339,5 +344,20 @@ def _decode_incrementally(data: bytes) -> Snapshot:
 
 
 def digest(state: ClusterState) -> str:
-    """Return the state's SHA-256 in hex. Nodes compare digests to check that states are equal."""
+    """Return the state's SHA-256 in hex."""
     return hashlib.sha256(encode(state)).hexdigest()
+
+
+def table_digests(state: ClusterState) -> dict[str, str]:
+    """Return the hashes that nodes compare, by table. Blocking, but lets other threads run.
+
+    The stored results of requests are left out. Results expire by themselves, and some released
+    versions describe the same refusal differently.
+    """
+    digests = {}
+    for name, value in _tables(replace(state, result_order=Queue())).items():
+        hasher = hashlib.sha256()
+        for part in _encode_table(name, value):
+            hasher.update(part)
+        digests[name] = hasher.hexdigest()[:16]
+    return digests

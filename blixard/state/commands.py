@@ -32,6 +32,7 @@ from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDis
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
+from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState
 from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, SetRestorePause
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -56,7 +57,15 @@ from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.network import records as networks
 from blixard.state.network import security_groups
-from blixard.state.nodes import clock_skew, enrolments, health, members, nodes, restore_pause
+from blixard.state.nodes import (
+    clock_skew,
+    enrolments,
+    health,
+    members,
+    nodes,
+    restore_pause,
+    state_check,
+)
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
@@ -375,6 +384,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         level=c.STREAMING_LEVEL,
     ),
     c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
+    CheckState: CommandSpec(
+        state_check.mark,
+        state_check.audit_resource,
+        state_check.audit_fields,
+        level=STATE_CHECK_LEVEL,
+    ),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
     ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
     c.PutPlatform: CommandSpec(

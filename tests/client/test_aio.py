@@ -211,6 +211,7 @@ NODE_ONLY_METHODS = {
     "UsageService/GetRecentUsage",
     "PoolService/CheckPoolPath",
     "PoolService/CheckCephPool",
+    "MemberService/ReadState",
     "ProblemService/GetNodeObservations",
     "OperationService/ProbeMigration",
 }

@@ -154,13 +154,14 @@ WITHOUT_A_MODULE = {
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
+        "ReadState "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
         "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath "
         "CheckCephPool GetRecentUsage"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
-        "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData "
+        "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData ResyncState "
         "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook SendTestNotification"
     ),
 }

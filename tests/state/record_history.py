@@ -69,6 +69,7 @@ from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
+from blixard.model.replicated.state_check import CheckState
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
@@ -517,6 +518,7 @@ async def migrations(node: InProcessNode) -> None:
     await begin_migration(node, "goer", "00000004", source="n5", target="n1")
     for wrong in (True, False):
         await node.propose(c.ReportClock(wrong=wrong), "n5")
+    await node.propose(CheckState())
     await node.propose(c.CordonNode(node="n5"))
 
 

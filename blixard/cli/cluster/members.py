@@ -104,6 +104,29 @@ async def transfer(session: Session, name: Name) -> None:
     session.show_result(member, f"{member.name} is the leader")
 
 
+@command("cluster resync")
+async def resync(
+    session: Session,
+    name: Name,
+    source: Annotated[
+        str, typer.Option("--from", metavar="NODE", help="The node whose state to copy.")
+    ],
+) -> None:
+    """Replace a node's cluster state with another node's.
+
+    Use this if 'blixard status' reports that a node's state differs. The node stays a member, and
+    makes its guests match the new state. See docs/operations/diverged-state.md.
+
+    Examples:
+        blixard cluster resync node3 --from node1
+    """
+    session.member = name
+    reply = await session.client.resync_state(name, source)
+    session.show_result(
+        reply, f"{name} has the state of {source}; its old state is in {reply.old_state_file}"
+    )
+
+
 @command("cluster locate")
 async def locate(
     session: Session,

@@ -17,6 +17,7 @@ _MEMBER_PROBLEMS = {
     ProblemKind.QUORUM_AT_RISK,
     ProblemKind.QUORUM_DEPENDS_ON_RELAY,
     ProblemKind.RELAY_UNREACHABLE,
+    ProblemKind.STATE_DIVERGED,
     ProblemKind.CLOCK_SKEW,
 }
 

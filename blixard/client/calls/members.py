@@ -39,6 +39,10 @@ class MemberCalls(Calls):
         request = r.TransferLeadershipRequest(name=name)
         return present((await self._unary(request, r.MemberReply)).member, "member")
 
+    async def resync_state(self, name: str, source: str) -> r.ResyncStateReply:
+        """Replace the cluster state on the node `name` with the state on the node `source`."""
+        return await self._unary(r.ResyncStateRequest(name=name, source=source), r.ResyncStateReply)
+
     async def enter_cluster(
         self, addresses: Sequence[str], enrolment_token: str
     ) -> r.EnterClusterReply:

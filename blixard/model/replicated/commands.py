@@ -69,6 +69,7 @@ from blixard.model.replicated.records import (
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.snapshots import SnapshotRecord
+from blixard.model.replicated.state_check import CheckState
 from blixard.model.replicated.stored_spec import (
     stored,
     stored_image,
@@ -887,6 +888,7 @@ Body = (
     | SetImageRules
     | NoteSilence
     | ReportClock
+    | CheckState
     | ReportHealth
     | BeginHandover
     | ConfirmHandover

@@ -41,6 +41,26 @@ class RemoveMemberRequest(Value, frozen=True):
     data_lost: bool = False
 
 
+class ResyncStateRequest(Value, frozen=True):
+    """Replaces the state on the node `name` with the state on the node `source`."""
+
+    name: str = ""
+    source: str = ""
+
+
+class ResyncStateReply(Value, frozen=True):
+    """`old_state_file` is the path of a backup of the replaced state, on that node."""
+
+    old_state_file: str = ""
+
+
+class ReadStateRequest(Value, frozen=True):
+    """Reads a backup of the state at a recent log `index`, from the byte `offset` on."""
+
+    index: int = 0
+    offset: int = 0
+
+
 class TransferLeadershipRequest(Value, frozen=True):
     name: str = ""
 

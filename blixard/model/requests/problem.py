@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 from blixard.model.problem import FaultTolerance, Problem, ProblemKind
+from blixard.model.replicated.state_check import StateDigest
 from blixard.model.transport import PeerPath, RelayConnection
 
 
@@ -51,6 +52,7 @@ class NodeObservations(Value, frozen=True):
     memory_total_bytes: int = 0
     damaged_backups: dict[str, int] = {}
     backup_key_errors: dict[str, str] = {}
+    state_digests: tuple[StateDigest, ...] = ()
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

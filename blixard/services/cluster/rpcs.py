@@ -6,6 +6,7 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.state_check import STATE_CHECK_LEVEL
 from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
@@ -13,6 +14,7 @@ from blixard.services.base.rpc import Rpc, bound
 from blixard.services.cluster import bmcs, certificates, enrolments, join, placement_rules, platform
 from blixard.services.cluster.members import MemberService
 from blixard.services.cluster.restore_pause import get_restore_pause, set_restore_pause
+from blixard.services.cluster.resync import ResyncService
 from blixard.services.cluster.service import ClusterService
 from blixard.services.cluster.state_backup import backup_state
 from blixard.services.cluster.transports import get_transport_status
@@ -114,6 +116,13 @@ RPCS = (
     Rpc(r.ListNodeBmcsRequest, bmcs.list_node_bmcs),
     Rpc(r.GetHardwareIdsRequest, bmcs.get_hardware_ids),
     Rpc(r.BackupStateRequest, backup_state),
+    Rpc(
+        r.ResyncStateRequest,
+        bound(ResyncService, lambda s: s.resync_state),
+        {**NAME, "source": VM_NAME},
+        level=STATE_CHECK_LEVEL,
+    ),
+    Rpc(r.ReadStateRequest, bound(ResyncService, lambda s: s.read_state)),
     Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _OPTIONAL_MEMBER),
     Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _OPTIONAL_MEMBER),
     Rpc(r.GetTransportStatusRequest, get_transport_status, _OPTIONAL_MEMBER),

@@ -50,6 +50,7 @@ class Observer:
                 if path.node in voter_names
             ),
             hosted_relays=self._hosted_relays,
+            state_digests=tuple(node_ctx.state_machine.digests),
             memory_used_bytes=usage.memory_used_bytes,
             memory_total_bytes=usage.memory_total_bytes,
             backup_key_errors={

@@ -18,6 +18,7 @@ from blixard.services.problems import (
     backups,
     certificates,
     cpu_baseline,
+    divergence,
     lost_disks,
     networks,
     nodes,
@@ -46,6 +47,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
 )
 """The rules whose findings and remedies hold without quorum."""
 _STATE_RULES: tuple[_Rule, ...] = (
+    divergence.diverged_states,
     nodes.unhealthy,
     nodes.low_disks,
     nodes.low_memory,

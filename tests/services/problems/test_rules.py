@@ -32,6 +32,7 @@ from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
+from blixard.model.replicated.state_check import StateDigest
 from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
 from blixard.model.standby import StandbyRecord
@@ -130,6 +131,10 @@ def observe(node: str, **fields: Any) -> Step:
     return lambda world: world.observe(node, **fields)
 
 
+def digest(node: str, vms: str) -> Step:
+    return observe(node, state_digests=(StateDigest(7, {"vms": vms}),))
+
+
 def relay(**fields: Any) -> Step:
     return observe("n2", relays=(RelayConnection(url=RELAY, configured=True, **fields),))
 
@@ -196,6 +201,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("certificate_expiring", "cluster", "replace the CA", [observe("n3", ca_expires_at_ms=DAY_MS)]),
     ("certificate_expiring", "node/n2", "cert renew n2",
      [observe("n2", ca_expires_at_ms=999 * DAY_MS, **SOON)]),
+    ("state_diverged", "node/n1", "resync n1 --from n2",
+     [digest("n1", "a"), digest("n2", "b"), digest("n3", "b")]),
+    ("state_diverged", "cluster", "choose the node", [digest("n1", "a"), digest("n2", "b")]),
     ("clock_skew", "node/n2", "on n2", [clocks(n2=MemberClock(ahead_ms=-DAY_MS, wrong=True))]),
     ("clock_skew", "cluster", "compare both",
      [clocks(n1=MemberClock(), n2=MemberClock(ahead_ms=DAY_MS))]),

@@ -183,6 +183,7 @@ WITHOUT_ALTERNATIVE = {
     *("TokenService/CreateToken", "TokenService/RevokeToken", "SessionService/CreateSignInLink"),
     *("MemberService/SetMemberRole", "MemberService/RemoveMember", "MemberService/LocateMember"),
     *("MemberService/CreateEnrolment", "MemberService/RevokeEnrolment"),
+    "MemberService/ResyncState",
     *("MemberService/TransferLeadership", "MemberService/RenewMemberCertificate"),
     *("PolicyService/SetPolicy", "PolicyService/DeletePolicy", "QuotaService/SetTenantQuota"),
     *("VmService/MigrateVm", "OperationService/AdmitMigration"),
