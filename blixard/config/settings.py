@@ -536,12 +536,23 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
         int,
         _meta(
             "Timeout to request from the watchdog. A failover waits for the timeout that the "
-            "device reports, which can differ. A restart of the guard must take less time.",
+            "device reports, which can differ, and twice as long for Intel's iTCO_wdt. A restart "
+            "of the guard must take less time.",
             unit="seconds",
             ge=1,
             le=600,
         ),
     ] = 15
+    watchdog_extra_seconds: Annotated[
+        int,
+        _meta(
+            "Additional time that a failover waits, for a watchdog that resets the host later than "
+            "it reports. The fencing test of the playbook blixard.core.verify measures the delay.",
+            unit="seconds",
+            ge=0,
+            le=600,
+        ),
+    ] = 0
     lease_seconds: Annotated[
         int,
         _meta(

@@ -59,7 +59,7 @@ class Status(NamedTuple):
 
     :param serial: the serial number of the instructions that the guard enforces.
     :param device: the open watchdog device, or ''.
-    :param timeout_seconds: the timeout that the device reports, or 0 if no device is open.
+    :param timeout_seconds: the time until the device resets the host, or 0 if no device is open.
     :param error: why the requested watchdog does not work, or ''.
     :param frozen: the guests that the guard keeps stopped. A guest can be in this set even if it
         has no QEMU process.

@@ -170,7 +170,9 @@ class Guard:
             # Do not reconfigure the watchdog while guests depend on the lease. The lease records
             # the watchdog's timeout, from which the Raft leader computes how long to wait before a
             # failover. If the real timeout became longer, the host could still be running when its
-            # VMs fail over.
+            # VMs fail over. Reading is safe, and corrects the value of an older guard version.
+            seconds = max(self.status.timeout_seconds, watchdog.read_timeout())
+            self.status = self.status._replace(timeout_seconds=seconds)
             return
         if watchdog.is_open and request.device != self.status.device:
             self.status = self.status._replace(device="", timeout_seconds=0)

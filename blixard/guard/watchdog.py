@@ -24,8 +24,10 @@ _WDIOC_GETTIMEOUT = 0x80045707
 _WDIOC_SETPRETIMEOUT = 0xC0045708
 _WDIOF_ALARMONLY = 0x0400
 _INT = struct.Struct("i")
-_INFO = struct.Struct("I36x")
-"""``struct watchdog_info``, of which only the option flags are read."""
+_INFO = struct.Struct("I4x32s")
+"""``struct watchdog_info``, of which the option flags and the identity are read."""
+_EXPIRIES_UNTIL_RESET = {b"iTCO_wdt": 2}
+"""Intel's TCO timer resets most boards at its second expiry, but the driver reports one period."""
 
 
 class DescriptorStore(Protocol):
@@ -68,16 +70,17 @@ class WatchdogDevice:
             fcntl.ioctl(self._descriptor, _WDIOC_SETTIMEOUT, _INT.pack(seconds))
 
     def read_timeout(self) -> int:
-        """Return the seconds after which the device really resets the host.
+        """Return the longest time in seconds until the device resets the host.
 
         Fails for a device that never resets the host, such as the watchdog of Intel AMT.
         """
         assert self._descriptor is not None
-        (options,) = _INFO.unpack(fcntl.ioctl(self._descriptor, _WDIOC_GETSUPPORT, _INFO.pack(0)))
+        info = fcntl.ioctl(self._descriptor, _WDIOC_GETSUPPORT, bytes(_INFO.size))
+        options, identity = _INFO.unpack(info)
         if options & _WDIOF_ALARMONLY:
             raise OSError(errno.ENOTSUP, ALARM_ONLY)
         reply = fcntl.ioctl(self._descriptor, _WDIOC_GETTIMEOUT, _INT.pack(0))
-        return int(_INT.unpack(reply)[0])
+        return int(_INT.unpack(reply)[0]) * _EXPIRIES_UNTIL_RESET.get(identity.rstrip(b"\0"), 1)
 
     def feed(self) -> None:
         """Restart the timer. This also revokes `allow_stop`."""

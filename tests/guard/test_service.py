@@ -275,3 +275,13 @@ def test_a_guest_that_was_killed_earlier_and_hangs_on_its_pool_is_not_fenced(
         assert not host.check_feeds()
         mount.resume()
         wait_until(host.check_feeds, "the process has exited")
+
+
+def test_new_guard_corrects_the_timeout_while_guests_are_guarded(
+    host: Host, start_guest: StartGuest
+) -> None:
+    host.instruct(start_guest())
+    host.files.write_status(host.guard.status._replace(timeout_seconds=8))
+    host.restart_guard()
+    host.guard.check()
+    assert host.guard.status.timeout_seconds == 16

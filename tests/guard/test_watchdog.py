@@ -30,12 +30,13 @@ class Driver:
     options: int = 0
     timeout: int = 30
     pretimeout: int = 0
+    identity: bytes = b"emulated"
 
     def ioctl(self, _descriptor: int, request: int, argument: bytes) -> bytes:
         assert (request >> 8 & 0xFF, request >> 16 & 0x3FFF) == (ord("W"), len(argument))
         number = request & 0xFF
         if number == GETSUPPORT:
-            return struct.pack("II32s", self.options, 1, b"emulated")
+            return struct.pack("II32s", self.options, 1, self.identity)
         if number == SETTIMEOUT:
             (self.timeout,) = struct.unpack("i", argument)
         elif number == SETPRETIMEOUT and self.options & PRETIMEOUT:
@@ -86,3 +87,8 @@ def test_watchdog_that_only_raises_an_alarm_is_refused(use_driver: UseDriver) ->
 
     status = use_driver(Driver())
     assert (status.timeout_seconds, status.error) == (15, "")
+
+
+def test_intel_tco_timer_counts_twice(use_driver: UseDriver) -> None:
+    tco = Driver(identity=b"iTCO_wdt")
+    assert (use_driver(tco).timeout_seconds, tco.timeout) == (30, 15)

@@ -44,6 +44,7 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
         now_ms=node.clocks.now_ms,
         lease_seconds=settings.ha.lease_seconds,
         watchdog=WatchdogRequest(device, settings.ha.watchdog_timeout_seconds),
+        watchdog_extra_seconds=settings.ha.watchdog_extra_seconds,
         has_watchdog=lambda: bool(device) and (is_fake or Path(device).exists()),
         on_renewal=node.metrics.lease.count_renewal,
         needs_voters=settings.consensus.engine != "etcd",

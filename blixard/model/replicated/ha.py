@@ -25,7 +25,7 @@ class LeaseRecord(Value, frozen=True):
         replication lag is computed from this time and the replicas' timestamps. Both come from the
         same clock, so clock skew does not distort the lag.
     :param guard: whether the node's guard service runs.
-    :param watchdog_ms: the timeout of the host's watchdog; 0 if there is no watchdog.
+    :param watchdog_ms: the time until the watchdog resets the host; 0 if there is no watchdog.
     :param turn: counts the node's `DisarmVms` and `ReleaseLease` commands, so that a delayed
         `ArmVms` can be refused.
     :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
@@ -60,8 +60,8 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
 
     If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent the
     command. `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that
-    the guard read back from the watchdog device. `turn` is `LeaseRecord.turn` at the time of the
-    proposal.
+    the guard read back from the watchdog device, plus ``ha.watchdog_extra_seconds``. `turn` is
+    `LeaseRecord.turn` at the time of the proposal.
     """
 
     node: str

@@ -33,6 +33,11 @@ class Ability(Value, frozen=True):
     guard: bool = False
     watchdog_ms: int = 0
 
+    def delayed_by(self, extra_ms: int) -> Ability:
+        """Return this ability with a later reset. A missing watchdog stays missing."""
+        watchdog_ms = self.watchdog_ms + extra_ms if self.watchdog_ms else 0
+        return Ability(guard=self.guard, watchdog_ms=watchdog_ms)
+
     def is_recorded(self, lease: LeaseRecord | None) -> bool:
         """Return whether the lease record is active and matches this ability.
 

@@ -275,7 +275,7 @@ class LeaseLoop:
         expected_ms = ports.watchdog.timeout_seconds * 1000 if ports.has_watchdog() else 0
         return current_ability(
             guard.instructions, guard.status, guard.clock(), expected_watchdog_ms=expected_ms
-        )
+        ).delayed_by(ports.watchdog_extra_seconds * 1000)
 
     def _is_ability_recorded(self) -> bool:
         return self._ability().is_recorded(self._ports.state().leases.get(self._ports.node))

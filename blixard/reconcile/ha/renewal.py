@@ -44,6 +44,7 @@ class LeasePorts:
     has_watchdog: Callable[[], bool]
     on_renewal: Callable[[str], None] = lambda result: None
     needs_voters: bool = True
+    watchdog_extra_seconds: int = 0
 
     @property
     def renewal_seconds(self) -> float:

@@ -31,10 +31,10 @@ done
 class Hosts:
     """Runs playbooks and commands on the hosts, which can reach no Python package index."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, collections: Path | None = None) -> None:
         self.lab = lab
         self.run = lab.run_on
-        self._collections = lab.directory / "collections"
+        self._collections = collections or lab.directory / "collections"
 
     def install_collection(self, release: Path) -> None:
         """Install the release's collection for `play`."""

@@ -29,6 +29,10 @@ REMEDIES = {
 }
 MTU_REMEDY = "Set the same MTU on the hosts' interfaces and bridges, and on the switches between them."
 CORRUPTION_REMEDY = "Test the memory and the disks of the hosts before you store data on them."
+# The guard's last feed precedes the first heartbeat, and the reset follows the last heartbeat.
+UNOBSERVED_SECONDS = 0.5
+# The leader waits this part of a lease beyond the watchdog's timeout (HaTimings.margin_ms).
+MARGIN_PER_LEASE = 1 / 6
 
 
 @dataclass(frozen=True)
@@ -207,10 +211,22 @@ def _hop(context, hop, has_connection):
 
 def _fencing(context, seen):
     hung_at, status = seen["heartbeats"][0], seen["status"]
-    reset, failover = seen["heartbeats"][-1] - hung_at, status["since_ms"] // 1000 - hung_at
+    reset = round(max(seen["heartbeats"]) - hung_at + UNOBSERVED_SECONDS, 1)
+    failover = round(status["since_ms"] / 1000 - hung_at)
+    # The lease does not count: a guard that cannot fence a guest feeds the watchdog until the lease ends.
+    expected = seen["lease"]["watchdog_seconds"]
+    allowed = round(expected + seen["lease"]["lease_seconds"] * MARGIN_PER_LEASE, 1)
+    measured = {"reset_seconds": reset, "allowed_reset_seconds": allowed}
     remedy = "Do not use high availability until the watchdog works. Check its driver and the firmware's settings."
     if not seen["was_reset"]:
         yield context.row("fail", "the watchdog did not reset the host", remedy)
+    elif reset > allowed:
+        detail = f"the watchdog reset the host after {reset:g} s, but a failover waits only {allowed:g} s for the reset"
+        remedy = (
+            f"A VM could run twice. Raise ha.watchdog_extra_seconds by {math.ceil(reset - expected)} in this host's "
+            "blixard_settings or blixard.toml, restart blixardd with the new setting, and repeat the test."
+        )
+        yield context.row("fail", detail, remedy, **measured)
     elif seen["node"] == context.host["node"] or status["state"] != "running":
         yield context.row("fail", f"the guest did not fail over. {status['message']}", "Check blixard cluster ha status.")
     elif failover <= reset:
@@ -218,8 +234,8 @@ def _fencing(context, seen):
     elif not _is_intact(seen):
         yield context.row("fail", "the replica's data differs from the original", CORRUPTION_REMEDY)
     else:
-        detail = f"reset after {reset} s, guest running on {seen['node']} after {failover} s"
-        yield context.row("pass", detail, reset_seconds=reset, failover_seconds=failover)
+        detail = f"reset after {reset:g} s of {allowed:g} s allowed, guest running on {seen['node']} after {failover} s"
+        yield context.row("pass", detail, failover_seconds=failover, **measured)
 
 
 def _preparation(context, seen):

@@ -26,9 +26,14 @@ ExecStartPre=-+/bin/rm -f $DROP_IN
 ExecStartPre=-+/usr/bin/timeout $2 sh -c 'while [ \$\$(date +%%s) -lt $(($(date +%s) + $2)) ]; do sleep 1; done'
 END
 sync
+end=$(($(date +%s) + $2))
+# The first line precedes the signal, so that a slow start of the loop cannot shorten the measured delay.
+guard=$(systemctl show --property=MainPID --value blixard-guard)
+date +%s.%3N >"$1"
+kill -STOP "$guard"
 signal STOP
-for _ in $(seq "$2"); do
-    date +%s >>"$1"
+while now=$(date +%s.%3N) && [ "${now%.*}" -lt "$end" ]; do
+    echo "$now" >>"$1"
     sync "$1"
-    sleep 1
+    sleep 0.2
 done

@@ -19,3 +19,6 @@ blixard_verify_observations: >-
 blixard_verify_network: "{{ blixard_verify_step.network | default(blixard_verify_step) }}"
 blixard_verify_mac: "{{ blixard_verify_connected.vm.spec.nics[0].mac }}"
 blixard_verify_mtu: "{{ blixard_verify_network.mtu }}"
+
+blixard_verify_lease: >-
+  {{ blixard_verify_ha.status.nodes | selectattr('name', 'eq', blixard_verify_host.node) | first }}

@@ -29,8 +29,6 @@
 
 - name: Hang the host, and watch from another host
   vars:
-    blixard_verify_lease: >-
-      {{ blixard_verify_ha.status.nodes | selectattr('name', 'eq', blixard_verify_host.node) | first }}
     blixard_verify_seconds: "{{ 2 * (blixard_verify_lease.lease_seconds + blixard_verify_lease.watchdog_seconds) }}"
   block:
     - name: Suspend the daemon and the guard
@@ -82,7 +80,8 @@
   vars:
     blixard_verify_observation:
       was_reset: "{{ blixard_verify_after.stdout_lines[0] != blixard_verify_host.boot_id }}"
-      heartbeats: "{{ blixard_verify_after.stdout_lines[1:] | map('int') | select }}"
+      heartbeats: "{{ blixard_verify_after.stdout_lines[1:] | map('float') | select }}"
+      lease: "{{ blixard_verify_lease }}"
       node: "{{ blixard_verify_recovered.vms[0].node }}"
       status: "{{ blixard_verify_recovered.vms[0].status }}"
       written: "{{ blixard_verify_written.stdout }}"

@@ -15,6 +15,7 @@ OPERATION = {"source": "a", "created_at_ms": 0, "since_ms": 2000, "progress": {"
 HOP = {"target": "b", "error": "", "operation": OPERATION, "connection_lost": False}
 DATA = {"written": "1f", "read": "1f"}
 RUNNING = {"state": "running", "since_ms": 155_000, "message": ""}
+LEASE = {"lease_seconds": 30, "watchdog_seconds": 15}
 HEALTHY = {
     "doctor": {"findings": []},
     "disk": {"flush_ms": [1] * 199 + [50]},
@@ -25,7 +26,7 @@ HEALTHY = {
     "replication": {"protection": {"copies": [{"node": "b", "taken_at_ms": 1, "damaged": False}]}},
     "network": {"replies": {"169.254.177.2": "full", "169.254.177.3": "full"}},
     "migration": dict(DATA, hops=[HOP], connection=True),
-    "fencing": dict(DATA, was_reset=True, heartbeats=[100, 114], node="b", status=RUNNING),
+    "fencing": dict(DATA, was_reset=True, heartbeats=[100, 114], node="b", status=RUNNING, lease=LEASE),
 }
 
 
@@ -76,7 +77,8 @@ def problems(checks, observations=None, **limits):
         ("migration", {"read": "00"}, "fail migration a: the migrated data differs"),
         ("fencing", {"was_reset": False}, "fail fencing a: the watchdog did not"),
         ("fencing", {"node": "a"}, "fail fencing a: the guest did not fail over"),
-        ("fencing", {"heartbeats": [100, 160]}, "fail fencing a: the host still ran"),
+        ("fencing", {"heartbeats": [150, 160]}, "fail fencing a: the host still ran"),
+        ("fencing", {"heartbeats": [100, 129.1, 12]}, "fail fencing a: the watchdog reset the host after 29.6 s"),
         ("fencing", {"read": "00"}, "fail fencing a: the replica's data differs"),
     ],
 )
