@@ -10,7 +10,7 @@ from blixard.cli.doctor.backup_stores import check_backup_stores
 from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
 from blixard.cli.doctor.disk_cache import check_disk_cache
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
-from blixard.cli.doctor.guard import check_guard
+from blixard.cli.doctor.guard import check_guard, check_guest_exit
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
 from blixard.cli.doctor.native_tls import check_native_tls
 from blixard.cli.doctor.networks import check_networks
@@ -60,6 +60,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_problems,
         check_hook,
         check_guard,
+        check_guest_exit,
         check_autostart,
         check_confinement,
         check_guest_logs,

@@ -229,12 +229,17 @@ class GuardFacts:
     """The guard (the self-fencing service) and the configured watchdog.
 
     `status` is None if the guard is not running. `cannot_stop` is the watchdog's nowayout flag.
+    `shared` has the UUIDs of the guests that the guard kills if the lease expires, and
+    `timeout_seconds` is the configured timeout.
     """
 
     status: Status | None
     device: str
     has_device: bool
     cannot_stop: bool = False
+    shared: frozenset[str] = frozenset()
+    timeout_seconds: int = 0
+    has_huge_pages: bool = True
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from blixard.cli.doctor.facts import Facts, Finding, GuardFacts, Level
 from blixard.guard.files import GuardFiles, boottime
 from blixard.guard.watchdog import ALARM_ONLY
+from blixard.model.guest_exit import needed_watchdog_seconds
 from blixard.model.ha import HaMode
 
 if TYPE_CHECKING:
@@ -28,17 +29,28 @@ def gather(settings: Settings) -> GuardFacts | None:
     if run_dir.exists() and not os.access(run_dir, os.X_OK):
         return None
     boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    files = GuardFiles(run_dir, boot_id)
+    files, shared = GuardFiles(run_dir, boot_id), frozenset[str]()
     if (status := files.read_status()) is not None:
         # The guard also lists the guests of VMs that have left, which says nothing about the lease.
         with suppress(OSError, ValueError):
-            status = status._replace(frozen=status.frozen - files.read_instructions().lost)
+            instructions = files.read_instructions()
+            status = status._replace(frozen=status.frozen - instructions.lost)
+            shared = instructions.shared & instructions.guarded
     return GuardFacts(
         status=status if status is not None and status.is_current(boottime()) else None,
         device=device,
         has_device=bool(device) and Path(device).exists(),
         cannot_stop=bool(device) and _has_nowayout(Path(device)),
+        shared=shared,
+        timeout_seconds=settings.ha.watchdog_timeout_seconds,
+        has_huge_pages=_has_huge_pages(),
     )
+
+
+def _has_huge_pages() -> bool:
+    with suppress(OSError):
+        return "[never]" not in Path("/sys/kernel/mm/transparent_hugepage/enabled").read_text()
+    return False
 
 
 def _has_nowayout(device: Path) -> bool:
@@ -114,3 +126,21 @@ def check_guard(facts: Facts) -> Iterator[Finding]:
     else:
         message = f"{guard.device} exists, and stays off until a VM here has high availability"
         yield Finding(check="watchdog", level=Level.OK, message=message)
+
+
+def check_guest_exit(facts: Facts) -> Iterator[Finding]:
+    """Check that the largest armed guest on a shared pool can exit before the watchdog expires."""
+    if (guard := facts.guard) is None or not guard.has_device:
+        return
+    specs = (vm.spec for vm in facts.daemon.vms if vm.uuid in guard.shared)
+    if (largest := max(specs, key=lambda spec: spec.memory_mib, default=None)) is None:
+        return
+    needed = needed_watchdog_seconds(largest.memory_mib, has_huge_pages=guard.has_huge_pages)
+    if needed > guard.timeout_seconds:
+        yield Finding(
+            check="guest-exit",
+            level=Level.WARN,
+            message=f"after a loss of quorum, the guest of {largest.name} may free its memory so "
+            "slowly that the watchdog resets this host",
+            remedy=f"set ha.watchdog_timeout_seconds to {needed}, and restart blixardd",
+        )

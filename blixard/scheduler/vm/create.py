@@ -17,6 +17,7 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, Graphics, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
+from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
@@ -114,6 +115,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
     warnings += check_replication(state, node_name, draft.spec.protect.copies)
     warnings += ha_warnings(state, draft.spec, node_name)
+    warnings += slow_exit_warnings(state, draft.spec, node_name)
     if _lacks_preset_generation_id(state, desired):
         warnings += (
             "the VM gets no generation ID, because not all nodes support it: turn generation_id on "

@@ -26,6 +26,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB
+from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
@@ -258,6 +259,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         path_warnings = check_replication(state, record.node, spec.protect.copies)
     changes_ha = (spec.ha, spec.pool) != (record.spec.ha, record.spec.pool)
     pool_warnings = ha_warnings(state, spec, record.node) if changes_ha else ()
+    if changes_ha or spec.memory_mib > record.spec.memory_mib:
+        pool_warnings += slow_exit_warnings(state, spec, record.node)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     current_power = effective_power(record)

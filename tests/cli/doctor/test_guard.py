@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.cli.doctor.facts import Daemon, GuardFacts, Level
-from blixard.cli.doctor.guard import check_guard, gather
+from blixard.cli.doctor.guard import check_guard, check_guest_exit, gather
 from blixard.config.loader import load
 from blixard.daemon.host.facts import boot_id
 from blixard.guard.files import GuardFiles, boottime
@@ -56,3 +56,21 @@ def test_guard_runs_only_if_its_status_is_recent(
     facts = gather(load(None, {}, flags).settings)
     assert facts is not None
     assert (facts.status is not None, facts.has_device) == (is_running, False)
+
+
+@pytest.mark.parametrize(
+    ("changes", "warns"),
+    [
+        ({}, True),
+        ({"has_huge_pages": True}, False),
+        ({"timeout_seconds": 30}, False),
+        ({"shared": frozenset()}, False),
+    ],
+)
+def test_large_armed_guest_needs_a_longer_timeout(changes: dict, warns: bool) -> None:
+    daemon = Daemon(endpoint="", vms=(Vm(uuid="a", spec=VmSpec(name="db", memory_mib=160 << 10)),))
+    guard = replace(FEEDING, shared=frozenset("a"), timeout_seconds=15, has_huge_pages=False)
+    findings = check_guest_exit(replace(GOOD, daemon=daemon, guard=replace(guard, **changes)))
+    assert ["ha.watchdog_timeout_seconds to 30" in found.remedy for found in findings] == [
+        True
+    ] * warns
