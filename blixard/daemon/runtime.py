@@ -41,6 +41,7 @@ from blixard.daemon.telemetry.gauges import (
 )
 from blixard.daemon.telemetry.usage import update_usage_metrics
 from blixard.daemon.vm.loops import VmLoops
+from blixard.guard.processes import guest_uuids
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
@@ -253,6 +254,7 @@ class NodeRuntime:
             data_dir=node.data_dir,
             watch=node.consensus.watch,
             on_check=partial(update_health_gauges, node.metrics),
+            guest_uuids=frozenset if node.settings.vm.backend == "fake" else guest_uuids,
         )
         self.health_loop = HealthLoop(health_ports, on_failure=on_failure)
         member_ports = MemberPorts(
@@ -308,7 +310,9 @@ class NodeRuntime:
         therefore stop last. Call this method before `start_local_loops`, because loops stop in the
         reverse order of their start.
         """
-        self._fencing = loop = make_lease_loop(self.node, self.peers)
+        self._fencing = loop = make_lease_loop(
+            self.node, self.peers, self.health_loop.has_only_own_guests
+        )
         self._cleanup.push_async_callback(close_lease_loop, loop)
         loop.start()
         return loop

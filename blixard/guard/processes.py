@@ -79,6 +79,16 @@ class QemuProcesses:
                 os.close(pidfd)
 
 
+def guest_uuids() -> frozenset[str]:
+    """Return the UUIDs of all guests on this host that are not exiting. Raises OSError."""
+    uuids = set()
+    for pid in _numeric_entries(_PROC):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if _read_stat(_PROC / str(pid)).name.startswith(_QEMU_NAMES):
+                uuids.add(_guest_uuid(pid))
+    return frozenset(uuids - {"", UNIDENTIFIED})
+
+
 def combined_state(thread_states: Collection[bytes]) -> ProcessState:
     """Return the state of a process, given the state letters of its threads.
 

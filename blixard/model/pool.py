@@ -19,6 +19,8 @@ ANY_TENANT = "*"
 CEPH_OPTIONS = ("ceph_data_pool", "ceph_namespace", "ceph_secure")
 CEPH_OPTIONS_LEVEL = 21
 """Feature level that adds the fields of `PoolSpec` in `CEPH_OPTIONS`."""
+LEGACY_HUNG_TEXT = "does not respond"
+"""Marks a hung mount in a `PoolReport` without `is_hung`. Older nodes depend on this wording."""
 
 
 def stored_pool_name(name: str) -> str:
@@ -155,7 +157,8 @@ class PoolReport(Value, frozen=True):
     `token` names a marker file that the node has created in the pool; '' until the node has done
     so. Other nodes look for this token file to verify that they see the same file system. `problem`
     says why the node cannot use the pool now. `fencing` is set from POOL_FENCING_LEVEL on, and
-    keeps its last value while there is a problem.
+    keeps its last value while there is a problem. From RESET_FACTS_LEVEL on, `is_hung` says whether
+    the problem of a directory pool is a mount that blocks.
 
     In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool
     that the node can use may stall its guests. `may_blocklist` says whether the node can fence
@@ -169,6 +172,7 @@ class PoolReport(Value, frozen=True):
     fencing: FencingReport | UnsetType = UNSET
     warning: str | UnsetType = UNSET
     may_blocklist: bool | UnsetType = UNSET
+    is_hung: bool | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):

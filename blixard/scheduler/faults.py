@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from blixard.model.ha import HaMode
+from blixard.model.pool import LEGACY_HUNG_TEXT, PoolReport
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.state.cluster import ClusterState
@@ -15,7 +16,6 @@ from blixard.state.nodes.health import health_of, unhealthy_reason
 from blixard.state.pools.disks import access_blocker, disks_of, local_pools_of, unavailable_message
 
 _OFF = frozenset({VmState.CREATING, VmState.STOPPED, VmState.FAILED})
-_HANGS = "does not respond"
 
 
 def should_run(state: ClusterState, vm: VmRecord) -> bool:
@@ -77,13 +77,23 @@ def pool_fault(state: ClusterState, vm: VmRecord) -> str:
 def has_hung_pool(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a mount of the VM hangs on its node. A killed guest then cannot exit."""
     return any(
-        _HANGS in problem and state.pools[name].spec.capabilities.files
-        for name, problem in _pool_problems(state, vm).items()
+        _is_hung(state.pools[name].reports[vm.node]) and state.pools[name].spec.capabilities.files
+        for name in _pool_problems(state, vm)
+    )
+
+
+def may_need_reset(state: ClusterState, node: str) -> bool:
+    """Return whether the node has a guest that might be unable to exit for a failover."""
+    return any(
+        vm.is_armed and (vm.current_handover or has_hung_pool(state, vm))
+        for vm in state.vms_on(node)
     )
 
 
 def is_reset_harmless(state: ClusterState, node: str) -> bool:
-    """Return whether all guests of a node have high availability, and are down already."""
+    """Return whether all guests of a host have high availability, and are down already."""
+    if health_of(state, node).has_foreign_guests is True:
+        return False
     vms = (state.vms[uuid] for uuid in state.vms_by_node.get(node, ()))
     return all(
         vm.spec.ha is HaMode.RESTART and (vm.current_handover or vm_fault(state, vm))
@@ -98,6 +108,10 @@ def stopped_at_ms(vm: VmRecord) -> int:
     if attempt is not None and (vm.recovering or vm.state is VmState.FAILED):
         return attempt.failed_at_ms
     return vm.since_ms if vm.state in {VmState.PAUSED, VmState.FAILED} else 0
+
+
+def _is_hung(report: PoolReport) -> bool:
+    return LEGACY_HUNG_TEXT in report.problem if report.is_hung is UNSET else report.is_hung
 
 
 def _disk_error_message(vm: VmRecord) -> str:

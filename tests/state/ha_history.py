@@ -248,6 +248,7 @@ def _handovers(log: Log) -> None:
         )
 
     full = NodeHealth(data_disk="the data disk is full", disk_errors=("unarmed",))
+    log.accept(ReportHealth(health=NodeHealth(has_foreign_guests=True)), "h1")
     for health in (NodeHealth(hypervisor="libvirtd does not respond"), NodeHealth(), full):
         log.accept(ReportHealth(health=health), "h1")
     log.refuse(ReportHealth(health=full), "w")

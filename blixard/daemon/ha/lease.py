@@ -8,6 +8,7 @@ expires.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -24,7 +25,9 @@ from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.ha.renewal import LeasePorts
 
 
-def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
+def make_lease_loop(
+    node: Node, peers: PeerPorts, has_only_own_guests: Callable[[], bool]
+) -> LeaseLoop:
     """Return the node's lease loop, which has not started yet."""
     settings, run_dir = node.settings, Path(node.settings.node.run_dir)
     device, is_fake = settings.ha.watchdog, settings.vm.backend == "fake"
@@ -46,6 +49,7 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
         watchdog=WatchdogRequest(device, settings.ha.watchdog_timeout_seconds),
         watchdog_extra_seconds=settings.ha.watchdog_extra_seconds,
         has_watchdog=lambda: bool(device) and (is_fake or Path(device).exists()),
+        has_only_own_guests=has_only_own_guests,
         on_renewal=node.metrics.lease.count_renewal,
         needs_voters=settings.consensus.engine != "etcd",
     )

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
+
+RESET_FACTS_LEVEL = 21
+"""From this level on, nodes report `PoolReport.is_hung` and `NodeHealth.has_foreign_guests`."""
 
 
 class NodeHealth(Value, frozen=True):
@@ -14,12 +19,15 @@ class NodeHealth(Value, frozen=True):
     :param data_disk: why the file system of the data directory cannot be written, or ''.
     :param disk_errors: the sorted UUIDs of the VMs whose guests are paused by a disk error.
     :param networks: ``CAUSE: REMEDY`` for each network that the host cannot provide, by name.
+    :param has_foreign_guests: whether the host runs guests other than those of the node's VMs. Set
+        only while a fault could lead to a reset of the host.
     """
 
     hypervisor: str = ""
     data_disk: str = ""
     disk_errors: tuple[str, ...] = ()
     networks: dict[str, str] = {}
+    has_foreign_guests: bool | UnsetType = UNSET
 
     @property
     def can_start_vms(self) -> bool:

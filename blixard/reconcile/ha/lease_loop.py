@@ -406,7 +406,8 @@ class LeaseLoop:
         state, ports, now = self._ports.state(), self._ports, self.guard.clock()
         if state.level < HA_LEVEL or ports.node not in state.nodes:
             return
-        if needs_reset(state, ports.node, self._handovers.vms.values(), self.guard.status):
+        is_stuck = needs_reset(state, ports.node, self._handovers.vms.values(), self.guard.status)
+        if is_stuck and ports.has_only_own_guests():
             return
         lease, ability = state.leases.get(ports.node), self._ability()
         # A handover needs the lease even for a VM without high availability. Without a lease, the

@@ -29,7 +29,8 @@ class LeasePorts:
     `renew_through(member, renewal)` has another member propose the renewal, and raises BlixardError
     unless the renewal was applied. `has_watchdog` returns whether the configured device exists.
     `on_renewal` is called with ``direct``, ``forwarded`` or ``failed``. `needs_voters` is false if
-    the log is in etcd, which has its own quorum.
+    the log is in etcd, which has its own quorum. `has_only_own_guests` returns whether a reset
+    would end no foreign guest, which the state may show late or, before RESET_FACTS_LEVEL, never.
     """
 
     node: str
@@ -44,6 +45,7 @@ class LeasePorts:
     has_watchdog: Callable[[], bool]
     on_renewal: Callable[[str], None] = lambda result: None
     needs_voters: bool = True
+    has_only_own_guests: Callable[[], bool] = lambda: True
     watchdog_extra_seconds: int = 0
 
     @property

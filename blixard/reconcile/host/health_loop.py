@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_all, spawn
@@ -23,9 +24,10 @@ from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.networks.events import watch_links
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
-from blixard.model.replicated.health import NodeHealth, ReportHealth
+from blixard.model.replicated.health import RESET_FACTS_LEVEL, NodeHealth, ReportHealth
 from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
+from blixard.scheduler.faults import may_need_reset
 from blixard.state.cluster import ClusterState
 from blixard.state.network.usage import networks_on
 from blixard.state.nodes.health import health_of
@@ -73,7 +75,10 @@ def data_disk_problem(directory: Path, *, was_full: bool) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class HealthPorts:
-    """The dependencies of `HealthLoop`. `on_check` is called with the result of each check."""
+    """The dependencies of `HealthLoop`. `on_check` is called with the result of each check.
+
+    `guest_uuids` blocks, and lists the host's guests without libvirtd, which a hung pool can stall.
+    """
 
     node: str
     state: Callable[[], ClusterState]
@@ -81,6 +86,7 @@ class HealthPorts:
     propose: Callable[[Body], Awaitable[Outcome]]
     data_dir: Path
     on_check: Callable[[NodeHealth], None]
+    guest_uuids: Callable[[], frozenset[str]] = frozenset
 
 
 class HealthLoop:
@@ -96,6 +102,11 @@ class HealthLoop:
         self._backend: Backend | None = None
         self._disk_errors: Callable[[], tuple[str, ...]] = tuple
         self._failed_probes = 0
+        self._has_foreign_guests: bool | None = None
+
+    def has_only_own_guests(self) -> bool:
+        """Return whether the last check has looked for foreign guests, and has found none."""
+        return self._has_foreign_guests is False
 
     def start(self) -> None:
         """Start the loop. The node must have the cluster state."""
@@ -157,12 +168,27 @@ class HealthLoop:
         # A restart of the daemon resets the count, and must not clear a recorded fault.
         is_down = self._failed_probes >= (1 if recorded.hypervisor else FAILED_PROBES_MAX)
         check_disk = partial(data_disk_problem, ports.data_dir, was_full=bool(recorded.data_disk))
+        self._has_foreign_guests = await self._find_foreign_guests()
+        reports_guests = self._has_foreign_guests and ports.state().level >= RESET_FACTS_LEVEL
         return NodeHealth(
             hypervisor=HYPERVISOR_DOWN if is_down else "",
             data_disk=await in_thread(check_disk),
             disk_errors=self._disk_errors(),
             networks=recorded.networks if self._networks is None else self._offered(self._networks),
+            has_foreign_guests=True if reports_guests else UNSET,
         )
+
+    async def _find_foreign_guests(self) -> bool | None:
+        """Return whether a reset would end foreign guests; None if no reset is in question."""
+        state, node = self._ports.state(), self._ports.node
+        if not may_need_reset(state, node):
+            return None
+        try:
+            running = await in_thread(self._ports.guest_uuids)
+        except OSError as error:
+            _log.warning("failed to list the host's guests", error=str(error))
+            return True
+        return bool(running.difference(state.vms_by_node.get(node, ())))
 
     def _offered(self, problems: dict[str, str]) -> dict[str, str]:
         """Leave out the networks that are limited to other nodes."""

@@ -26,10 +26,12 @@ from blixard.hypervisor.host.layout import root_of
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
+from blixard.model.replicated.health import RESET_FACTS_LEVEL
 from blixard.model.replicated.pools import ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
+from blixard.reconcile.pools.access import HungPoolError
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
@@ -182,6 +184,8 @@ class PoolLoop:
             # Report an empty token in that case, so that the next examination writes the token file
             # again.
             report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
+            if ports.state().level >= RESET_FACTS_LEVEL:
+                report = replace(report, is_hung=isinstance(error, HungPoolError))
             # Keep the test results, so that VMs can fail over from a node that has lost the pool.
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))

@@ -22,7 +22,7 @@ from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import Layout, root_of
 from blixard.hypervisor.host.mounts import mount_ids, read_mount
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolMount, PoolRecord, PoolSpec
+from blixard.model.pool import LEGACY_HUNG_TEXT, PoolMount, PoolRecord, PoolSpec
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.secretbox import SecretBox
@@ -37,6 +37,10 @@ PROBE_SECONDS = 5.0
 """A pool that takes longer to respond counts as hung."""
 POOL_CONCURRENCY = 4
 """How many VMs and volumes of one pool are worked on at a time."""
+
+
+class HungPoolError(BlixardError):
+    """A call on a pool's mount has not returned in time."""
 
 
 class PoolAccess:
@@ -94,7 +98,7 @@ class PoolAccess:
         deadline, task = self._calls[pool.id, key]
         await asyncio.wait({task}, timeout=max(deadline - now, 0))
         if not task.done():
-            raise BlixardError(Code.UNAVAILABLE, f"{pool.spec.path} does not respond")
+            raise HungPoolError(Code.UNAVAILABLE, f"{pool.spec.path} {LEGACY_HUNG_TEXT}")
         try:
             result: T = task.result()
         except OSError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -61,7 +62,7 @@ class Node:
         self.guard = ControlledGuard(self._run_dir, boot_id, asyncio.get_running_loop().time)
         self.start()
 
-    def start(self) -> None:
+    def start(self, **more_ports: Any) -> None:
         ports = LeasePorts(
             node="n1",
             state=lambda: self.state,
@@ -73,6 +74,7 @@ class Node:
             lease_seconds=30,
             watchdog=WatchdogRequest("/dev/stand-in", 15),
             has_watchdog=lambda: True,
+            **more_ports,
         )
         link = GuardLink(self.guard, asyncio.get_running_loop().time)
         self.loop = LeaseLoop(ports, link, on_failure=self.failures.append)
@@ -332,3 +334,14 @@ async def test_node_without_armed_vms_proposes_nothing(node: Node) -> None:
     node.proposed.clear()
     await node.run(60)
     assert node.proposed == []
+
+
+async def test_failover_waits_for_the_extra_time_of_a_late_watchdog(node: Node) -> None:
+    await node.stop()
+    node.start(watchdog_extra_seconds=20)
+    await node.run(5)
+    node.disconnect()
+    await node.run(60)
+    assert node.cluster.vm().node == "n1"
+    await node.run(15)
+    assert node.cluster.vm().node == "n2"

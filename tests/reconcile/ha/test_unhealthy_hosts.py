@@ -171,3 +171,17 @@ async def test_manual_handover_holds_a_lease_while_the_guest_exits(node: Node) -
     node.cluster.commit(begin_command(node.cluster.state, node.cluster.vm(), is_automatic=False))
     await node.run(40)
     assert node.loop.guard.lease_holds
+
+
+async def test_node_keeps_its_lease_for_a_foreign_guest_that_the_state_lacks(node: Node) -> None:
+    foreign = {"legacy"}
+    await node.stop()
+    node.start(has_only_own_guests=lambda: not foreign)
+    await node.run(5)
+    node.guard.change = lambda status: status._replace(alive=status.frozen)
+    node.cluster.report_pool("n1", HUNG)
+    await node.run(150)
+    assert node.cluster.vm().node == "n1"
+    foreign.clear()
+    await node.run(55)
+    assert node.cluster.vm().node == "n2"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.ha import HaMode, HaState, VmHa
@@ -11,6 +12,7 @@ from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import VmState
 from blixard.scheduler.ha.handover import begin_command
+from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.services.views import records as views
 from blixard.services.views.ha import vm_ha
@@ -180,3 +182,23 @@ def test_guest_that_is_down_is_not_protected(cluster: HaCluster, reported: VmSta
     cluster.report("web", reported)
     assert status(cluster).state is not HaState.PROTECTED
     assert status(cluster).message
+
+
+@pytest.mark.parametrize(("problem", "is_hung"), [("the mount blocks", True), (HUNG, False)])
+def test_foreign_guest_prevents_a_reset_whatever_the_wording(
+    cluster: HaCluster, problem: str, is_hung: bool
+) -> None:
+    cluster.report_health("n1", has_foreign_guests=True)
+    cluster.report_pool("n1", problem, is_hung=is_hung)
+    assert ("other guests run there" in status(cluster).message) == is_hung
+    assert (cluster.seconds_until_failover(limit=100) is None) == is_hung
+
+
+@pytest.mark.parametrize(("gib", "advice"), [(64, []), (160, ["30"]), (2048, ["21, or 373"])])
+def test_large_guest_gets_advice_on_the_watchdog(
+    cluster: HaCluster, gib: int, advice: list[str]
+) -> None:
+    spec = replace(cluster.vm().spec, memory_mib=gib << 10)
+    warnings = slow_exit_warnings(cluster.state, spec, "n1")
+    assert [text.split("at least ")[1].split(" on hosts")[0] for text in warnings] == advice
+    assert not slow_exit_warnings(cluster.state, replace(spec, pool=""), "n1")

@@ -186,6 +186,7 @@ async def test_a_hung_pool_stalls_only_its_own_vms(
             await node.until(
                 lambda: "not respond" in node.state.pools["fast"].reports["n1"].problem
             )
+            assert node.state.pools["fast"].reports["n1"].is_hung is True
             await node.apply(image="tiny", disks=VOLUME, state=DesiredState.STARTED)
             await node.wait("web1", WaitCondition.RUNNING)
         mount.resume()

@@ -156,9 +156,9 @@ class HaCluster:
             self.state = replace(self.state, pools=HashTrieMap({"nas": with_safe_fencing(pool)}))
         self.add_vm(name, node, replicas="", pool="nas", **spec)
 
-    def report_pool(self, node: str, problem: str) -> None:
+    def report_pool(self, node: str, problem: str, **fields: Any) -> None:
         pool = self.state.pools["nas"]
-        report = replace(pool.reports[node], problem=problem)
+        report = replace(pool.reports[node], problem=problem, **fields)
         self.commit(ReportPool(name="nas", id=pool.id, report=report), node)
 
     def report_health(self, node: str, **faults: Any) -> None:
