@@ -19,4 +19,5 @@
   blixard.core.blixard_vm_exec:
     name: "{{ blixard_verify_guest }}"
     argv: "{{ blixard_verify_in_guest + ['write_data'] }}"
+    exec_timeout: "{{ blixard_verify_timeout }}"
   register: blixard_verify_written

@@ -18,6 +18,7 @@
   blixard.core.blixard_vm_exec:
     name: "{{ blixard_verify_guest }}"
     argv: "{{ blixard_verify_in_guest + ['write_data'] }}"
+    exec_timeout: "{{ blixard_verify_timeout }}"
 
 - name: Record the result
   ansible.builtin.import_tasks: ../record.yml
