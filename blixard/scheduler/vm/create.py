@@ -17,12 +17,12 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, Graphics, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
-from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
+from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker

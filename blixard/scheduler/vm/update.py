@@ -26,12 +26,12 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB
-from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, identity, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
+from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker

@@ -12,8 +12,8 @@ from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import VmState
 from blixard.scheduler.ha.handover import begin_command
-from blixard.scheduler.ha.large_guests import slow_exit_warnings
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.services.views import records as views
 from blixard.services.views.ha import vm_ha
 from blixard.state import codec
