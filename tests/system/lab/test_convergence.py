@@ -31,7 +31,7 @@ IFS=. read written _ </proc/uptime
 while sleep 1; do
     IFS=. read now _ </proc/uptime
     part=$((written % {slow_link.USED_MIB * slow_link.MIB // _PART_BYTES}))
-    dd if=block of=data bs={_PART_BYTES} seek=$part count=$((now - written)) conv=notrunc
+    dd if=/dev/urandom of=data bs={_PART_BYTES} seek=$part count=$((now - written)) conv=notrunc
     written=$now
     : >writing
 done 2>/dev/null &
@@ -85,10 +85,10 @@ def test_rolling_migration_moves_a_guest_that_converges_for_minutes(tmp_path: Pa
         migrations = [op for op in client.operations() if op.kind is OperationKind.MIGRATE_VM]
         print(f"passes after the first: {later_seconds:.0f} s", *migrations, sep="\n")
         assert [migration.state for migration in migrations] == [OperationState.COMPLETED] * 2
-        assert later_seconds >= slow_link.LATER_PASSES_SECONDS_MIN, "the guest was too idle"
         assert rebooted_hosts(env, host_boot_ids) == list(NAMES)
         assert client.vm(NAME).node == WITNESS
         assert guest_boot_id(env) == boot_id
+        assert later_seconds >= slow_link.LATER_PASSES_SECONDS_MIN, "the guest was too idle"
 
 
 def test_guest_that_cannot_converge_keeps_running_on_the_source(tmp_path: Path) -> None:
