@@ -60,3 +60,14 @@ def test_the_bucket_keeps_the_verdicts_and_the_last_good_backup(
     with pytest.raises(BlixardError) as refusal:
         site.client.delete_vm_backups([good], store="offsite")
     assert refusal.value.reason == Reason.BEST_RECOVERY_POINT
+
+
+def test_findings_are_locked_as_long_as_their_backup(endpoint: str, sites: Sites) -> None:
+    bucket = Bucket(endpoint, locked=True)
+    site = sites(bucket)
+    site.set_up(lock_days=1)
+    drilled_backup(site, "false")
+    site.change(lock_days=3)
+    site.copy()
+    (finding,), (manifest,) = bucket.object_keys("findings"), bucket.object_keys("backups")
+    assert bucket.locked_until(finding) == bucket.locked_until(manifest)

@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
 from blixard.model.recovery_point import PointVerdict
-from blixard.model.verification import VerificationState
+from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.replication import promotion
+from blixard.replication.promoted import PromotedDisks
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm.verification import corrupt_disks, is_verifying
 from tests.daemon.replication.test_failover_and_restore import Pair, pair
 from tests.replication.test_verify import flip_in
+from tests.support.waiting import until
 
 __all__ = ["pair"]
 pytestmark = pytest.mark.slow
 
 
-async def lose_disk_and_damage_replica(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+async def lose_disk_and_damage_replica(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, *, damages: bool = True
+) -> None:
     monkeypatch.setattr(promotion, "SMALL_BYTES", 0)
     vm = await pair.vm("web1", "node1")
     disk = pair.layout("node1").vm(vm.uuid).disk
@@ -29,7 +36,8 @@ async def lose_disk_and_damage_replica(pair: Pair, monkeypatch: pytest.MonkeyPat
     await pair.run("vm update web1 --copies 1 --copy-every 1h")
     await pair.until(lambda state: state.vm("web1").has_copy)
     (replica,) = pair.layout("node2").replicas.glob("*/disk-*")
-    flip_in(replica, b"important")
+    if damages:
+        flip_in(replica, b"important")
     disk.unlink()
 
 
@@ -69,6 +77,7 @@ async def test_setting_keeps_the_guest_off_corrupt_data(
     assert pair.first.state.vm("web1").recovering
 
 
+@pytest.mark.long
 async def test_advised_restore_skips_a_backup_of_the_damaged_disk(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,3 +99,26 @@ async def test_advised_restore_skips_a_backup_of_the_damaged_disk(
     await pair.run("vm backup create web1")
     verdicts = [backup.verdict or None for backup in await pair.client.vm_backups("web1")]
     assert verdicts == [None, PointVerdict.SOURCE_DAMAGED, None]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("damages", [False, True])
+async def test_backup_during_the_verification_gets_its_result(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, damages: bool
+) -> None:
+    may_verify, verify_slice = asyncio.Event(), PromotedDisks.verify_slice
+
+    async def gated(*arguments: Any) -> VerificationRecord:
+        await may_verify.wait()
+        return await verify_slice(*arguments)
+
+    monkeypatch.setattr(PromotedDisks, "verify_slice", gated)
+    await lose_disk_and_damage_replica(pair, monkeypatch, damages=damages)
+    await pair.run("vm recover web1")
+    assert "before the disks were verified" in await pair.run("vm backup create web1")
+    may_verify.set()
+    store = Path(pair.second_settings.backup.stores["nas"])
+    result = "source_damaged" if damages else "source_verified"
+    await until(lambda: list(store.glob(f"findings/*.{result}.*")))
+    verdicts = [backup.verdict or None for backup in await pair.client.vm_backups("web1")]
+    assert verdicts == [None, PointVerdict.SOURCE_DAMAGED if damages else None]
