@@ -26,7 +26,7 @@ class Retention(Value, frozen=True):
     """Which backups of each VM to keep.
 
     `last` is the number of most recent backups to keep. `daily` is the number of days for which the
-    newest backup of the day is kept. Only days that have a backup count. `weekly` and `monthly`
+    best backup of the day is kept. Only days that have a backup count. `weekly` and `monthly`
     work in the same way. If all fields are 0, every backup is kept.
     """
 

@@ -127,6 +127,11 @@ def test_a_drill_runs_as_an_operation_and_its_result_shows_on_the_backup(
     fill(dialog, command="sh -c 'exit 3'")
     confirm(dialog)
     expect(page.get_by_role("table", name="Backups")).to_contain_text("exited with code 3")
+    expect(page.get_by_role("table", name="Backups")).to_contain_text("Failed a drill")
+    navigate(page, "/vms/drilled/recovery")
+    expect(row(page, "Recovery points", "Current disks")).to_contain_text("Best")
+    expect(row(page, "Recovery points", "in nas")).to_contain_text("Failed a drill")
+    navigate(page, "/vms/drilled/backups")
 
     choose(page, menu, "Run a restore drill")
     dialog = change(page, "backup.drill")

@@ -59,9 +59,10 @@ class ListVmBackupsRequest(Value, frozen=True):
 class ListVmBackupsReply(Value, frozen=True):
     """The backups, oldest first. `warnings` name the backups that cannot be read.
 
-    `cluster_id` is the responding cluster's ID. `default_backup` is the backup that RestoreVm would
+    `cluster_id` is the responding cluster's ID. `best_backup` is the backup that RestoreVm would
     choose for the requested name, if it were called with `replace` and without a backup ID. The
-    field is empty if RestoreVm would refuse that call.
+    field is empty if RestoreVm would refuse that call. `default_backup` is the same, but is also
+    empty if a newer backup would be skipped, because callers take it for the newest backup.
     """
 
     backups: tuple[VmBackup, ...] = ()
@@ -69,6 +70,7 @@ class ListVmBackupsReply(Value, frozen=True):
     warnings: tuple[str, ...] = ()
     cluster_id: str = ""
     default_backup: str = ""
+    best_backup: str = ""
 
 
 class VerifyVmBackupsRequest(Value, frozen=True):

@@ -132,17 +132,19 @@ async def list_vm_backups(
     candidates = choice.candidates_for_replacement(
         judged if request.name else (), state.cluster_id, state.vm(request.name), None
     )
-    default = choice.best_backup(candidates)
-    # A playbook restores `default_backup` by ID, so that restore cannot explain the choice.
-    if default and choice.needs_explicit_id(candidates[-1]) and not candidates[-1].damage:
-        warnings.append(choice.explain_choice(default, candidates))
+    best = choice.best_backup(candidates)
+    best_id = "" if best is None or choice.needs_explicit_id(best) else best.id
+    # A playbook restores `best_backup` by ID, so that restore cannot explain the choice.
+    if best and best_id != candidates[-1].id and not candidates[-1].damage:
+        warnings.append(choice.explain_choice(best, candidates))
     backups, token = paginate(judged, request, lambda backup: ("", backup.created_at_ms, backup.id))
     return r.ListVmBackupsReply(
         backups=tuple(listed_backup(state, backup) for backup in backups),
         next_page_token=token,
         warnings=(*(() if request.page_token else warnings), *damage_warnings(backups)),
         cluster_id=state.cluster_id,
-        default_backup="" if default is None or choice.needs_explicit_id(default) else default.id,
+        default_backup=best_id if candidates[-1:] == [best] else "",
+        best_backup=best_id,
     )
 
 

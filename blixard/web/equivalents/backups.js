@@ -202,7 +202,9 @@ export const BACKUP_MAPPINGS = {
         backup: backups,
         ...nonEmpty({ store, node, data_lost }),
       }),
-      commands: [command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, yes: true }))],
+      commands: [
+        command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, yes: true })),
+      ],
     };
   },
 

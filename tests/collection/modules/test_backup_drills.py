@@ -90,6 +90,7 @@ def test_a_restore_skips_a_failed_backup_but_a_drill_repeats_it(task: Task, back
     for _ in range(2):
         failed = task("backup_drill", name="web1", command=["false"], fails=True)
         assert failed["drill"]["backup"] == bad["id"]
+    assert task("backup_info", name="web1")["default_backup"] == backup_id
     found = task("recovery_point_info", name="web1", store_timeout="5m")
     assert (found["best"]["kind"], found["complete"]) == ("disks", True)
     assert found["recovery_points"][-1]["verdict"] == "drill_failed"

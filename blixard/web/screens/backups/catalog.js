@@ -17,12 +17,12 @@ import {
   Time,
   VmLink,
 } from "../../components/index.js";
-import { BadVerdict } from "../vm/recovery-points.js";
 import { bytes, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
 import { DeleteBackupDialog, RestoreDialog, RestoreDiskDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
 import { BackupFilesDialog } from "../vm/backup-files.js";
+import { BadVerdict } from "../vm/recovery-points.js";
 import { DrillDialog, DrillResult } from "./drills.js";
 import { NoStore, useStoresAndBuckets } from "./stores.js";
 

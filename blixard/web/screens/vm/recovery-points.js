@@ -55,7 +55,8 @@ function pointsTable({ points }) {
     {
       id: "verdict",
       label: "Verdict",
-      cell: ({ verdict }) => html`<${State} value=${verdict} tone=${VERDICTS[verdict].tone} label=${VERDICTS[verdict].label} />`,
+      cell: ({ verdict }) =>
+        html`<${State} value=${verdict} tone=${VERDICTS[verdict].tone} label=${VERDICTS[verdict].label} />`,
     },
   ];
   const rowKey = (/** @type {Point} */ { kind, node, store, id }) => [kind, node, store, id].join(" ");

@@ -137,7 +137,8 @@ def _list_buckets(client: Client, params: dict) -> list:
 
 def _default_backup(listing: dict) -> str:
     """Return the backup ID that an in-place restore uses. Blixard 0.10.0 does not report it, and uses the newest."""
-    return listing.get("default_backup", listing["backups"][-1]["id"] if listing["backups"] else "")
+    newest = listing["backups"][-1]["id"] if listing["backups"] else ""
+    return listing.get("best_backup") or listing.get("default_backup", newest)
 
 
 def format_backups(backups: Iterable[dict]) -> str:

@@ -60,9 +60,4 @@ def _select_backup(client: Client, params: dict) -> dict | None:
     """Return the backup that the drill would use, or None if only the cluster can tell."""
     listing = client.call("VmService/ListVmBackups", {key: params[key] or "" for key in ("name", "store", "node")})
     wanted = params["backup"] or listing["default_backup"]
-    found = next((backup for backup in listing["backups"] if backup["id"] == wanted), None)
-    if params["backup"] or found is None:
-        return found
-    # A restore skips a bad backup, but a drill checks the VM's newest backup.
-    origin = (found["uuid"], found["cluster_id"])
-    return [backup for backup in listing["backups"] if (backup["uuid"], backup["cluster_id"]) == origin][-1]
+    return next((backup for backup in listing["backups"] if backup["id"] == wanted), None)
