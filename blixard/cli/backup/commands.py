@@ -198,7 +198,8 @@ async def delete(
     data_lost: Annotated[
         bool,
         typer.Option(
-            "--data-lost", help="Delete a backup even if it is the best reachable copy of its VM."
+            "--data-lost",
+            help="Delete even the best reachable copy of a VM. The disks in it are lost.",
         ),
     ] = False,
 ) -> None:

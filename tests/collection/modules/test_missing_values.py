@@ -44,6 +44,7 @@ HARMLESS = {
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
     "ceph_data_pool ceph_namespace ceph_secure",
+    "RECOVERY_POINT_INFO": "node store_timeout",
     "SECURITY_GROUP": "description ingress.description egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
