@@ -50,14 +50,14 @@ class PoolStatus(NamedTuple):
     has_inactive_data: bool
 
 
-async def read_status(connection: CephConnection) -> PoolStatus:
-    """Ask the monitors for a pool's state.
+async def read_status(connection: CephConnection, last: PoolStatus | None = None) -> PoolStatus:
+    """Ask the monitors for a pool's state. `last` is the previous result.
 
     :raises CephError: with the cause and the remedy.
     """
     status, usage = await _ask_monitors(connection, "status", "df detail")
     entries = {pool["name"]: pool for pool in usage["pools"]}
-    names = dict.fromkeys((connection.pool, await _data_pool(connection)))
+    names = dict.fromkeys((connection.pool, await _data_pool(connection, last)))
     for name in names:
         if name not in entries:
             # Without a manager, or just after the pool's creation, `ceph df` omits the pool.
@@ -68,7 +68,7 @@ async def read_status(connection: CephConnection) -> PoolStatus:
     return parse_status(status, [entries[name] for name in names])
 
 
-async def _data_pool(connection: CephConnection) -> str:
+async def _data_pool(connection: CephConnection, last: PoolStatus | None) -> str:
     """Return the pool for the data of new images, which Ceph's configuration can also select."""
     if connection.data_pool:
         return connection.data_pool
@@ -81,6 +81,8 @@ async def _data_pool(connection: CephConnection) -> str:
             operation_seconds=OPERATION_SECONDS,
         )
     except CephError as error:
+        if last and error.errno == errno.ETIMEDOUT:
+            return last.pools[-1]  # One silent OSD must not make the pool unavailable at once.
         raise _explained(connection, error) from error
     values = {option["name"]: option["value"] for option in options}
     return values.get("rbd_default_data_pool") or connection.pool

@@ -157,7 +157,8 @@ class RbdHealth:
             if last and is_current and now < last.status_time + STATUS_SECONDS:
                 return last
             await self._prepare_host(pool.spec)
-            status = await self._check_osds(connection, await probe.read_status(connection))
+            status = await probe.read_status(connection, last.status if last else None)
+            status = await self._check_osds(connection, status)
         except BlixardError as error:
             return _Result(pool.revision, now, None, error.message)
         if pool.ceph_identity not in {"", status.identity}:
