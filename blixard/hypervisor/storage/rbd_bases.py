@@ -1,11 +1,12 @@
 """Uploads base images to an RBD pool, and removes them.
 
 Several nodes may do either at the same time. An image gets its final name only when it is complete,
-and loses that name before it is removed. Ceph performs each rename atomically.
+and loses that name before it is removed, unless the pool is full. Each rename is atomic.
 """
 
 from __future__ import annotations
 
+import errno
 import secrets
 from collections.abc import Collection
 from contextlib import suppress
@@ -42,6 +43,9 @@ async def upload(base: RbdImage, overlay: Overlay) -> None:
     """Copy this node's file of a base image to the pool, unless the pool has the image."""
     if await base.info(SNAPSHOT) is not None:
         return
+    if await base.info() is not None and SNAPSHOT not in await base.snapshots():
+        # A removal from a full pool was interrupted.
+        await base.rename(_with_temporary_name(base))
     draft = _with_temporary_name(base)
     try:
         await draft.create(await base_bytes(overlay))
@@ -75,14 +79,24 @@ async def remove_unused(images: Collection[RbdImage], needed: Collection[str]) -
             continue
         if _sha256_of(base) in needed or await base.has_clones():
             continue
-        retired = _with_temporary_name(base)
         try:
-            if await base.rename(retired):
-                await retired.remove()
+            await _remove(base)
         except CephError as error:
             # A node has just cloned the image, or is uploading it. Ceph then keeps the image,
             # and the removal of the pool's next root disk tries again.
             _log.warning("failed to remove a base image", error=error.message)
+
+
+async def _remove(base: RbdImage) -> None:
+    retired = _with_temporary_name(base)
+    try:
+        if not await base.rename(retired):
+            return
+    except CephError as error:
+        if error.errno != errno.ETIMEDOUT:
+            raise
+        await base.remove()  # A full pool blocks a rename, but allows a removal.
+    await retired.remove()
 
 
 def _sha256_of(base: RbdImage) -> str:

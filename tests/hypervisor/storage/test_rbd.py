@@ -103,3 +103,11 @@ async def test_a_disk_with_an_operators_clone_keeps_all_snapshots(pool: RbdPool)
     rbd("snap", "purge", kept.removeprefix("rbd:"))
     await driver.remove_unused_bases(path, ())
     assert pool.images() == []
+
+
+@pytest.mark.long
+async def test_a_half_removed_base_image_is_uploaded_again(pool: RbdPool, image: Path) -> None:
+    driver, overlay = driver_for(pool), overlay_in(pool, image)
+    await driver.image(overlay.path).sibling("base", SHA256).create(MIB)
+    await driver.create_root_disk(overlay)
+    assert pool.read(overlay.path).startswith(image.read_bytes())
