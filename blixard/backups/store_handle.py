@@ -303,7 +303,10 @@ def _file_system_error(name: str, path: StorePath, error: OSError) -> BlixardErr
         message = f"the IO process of backup store {name} exited during this job: try again"
         return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
     if isinstance(error, ReadOnlyError):
-        message = f"backup store {name} is read-only, because this cluster is a recovery rehearsal"
+        message = (
+            f"backup store {name} is read-only, because this cluster is a recovery rehearsal or "
+            "the node has the setting backup.read_only"
+        )
         return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
     if error.errno in {errno.ENOSPC, errno.EDQUOT}:
         message = f"backup store {name} ({path}) is full: delete backups, or add space"

@@ -253,7 +253,7 @@ _RECOVERY = _group(
     After 'blixardd --restore', backup schedules, off-site copies, pruning and cleanup are paused
     until you resume them. See docs/operations/disaster-recovery.md.
     """,
-    *_commands("cluster.recovery", "status pause resume"),
+    *_commands("cluster.recovery", "plan restore-vms status pause resume"),
 )
 _CLUSTER = Group(
     "cluster",

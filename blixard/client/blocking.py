@@ -139,6 +139,7 @@ class Client:
     set_vm_retention = _blocking(AsyncClient.set_vm_retention)
     restore_pause = _blocking(AsyncClient.restore_pause)
     set_restore_pause = _blocking(AsyncClient.set_restore_pause)
+    declare_lost = _blocking(AsyncClient.declare_lost)
     deleted_vms = _blocking(AsyncClient.deleted_vms)
     recreate_vm_disk = _blocking(AsyncClient.recreate_vm_disk)
     undelete_vm = _blocking(AsyncClient.undelete_vm)

@@ -443,6 +443,10 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
             form="path",
         ),
     ] = ()
+    read_only: Annotated[
+        bool,
+        _meta("Never write to a store or a bucket, for example because another site owns them."),
+    ] = False
     scheduled_at_once: Annotated[
         int,
         _meta(

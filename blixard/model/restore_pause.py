@@ -10,6 +10,8 @@ from blixard.model.base import Value
 
 RESTORE_PAUSE_LEVEL = 21
 """Feature level from which the cluster can be paused after a state restore."""
+NOT_EXAMINED = "the node has not examined the VM since the state restore"
+"""The status message of a VM whose recorded state may be out of date."""
 
 
 class RestorePause(Value, frozen=True):
@@ -31,3 +33,10 @@ class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):
 
     paused: bool
     state_at_ms: int = 0
+
+
+class DeclareLost(Value, frozen=True, tag="declare_lost"):
+    """Gives up nodes and pools of the restored state, and keeps the records of their disks."""
+
+    nodes: tuple[str, ...] = ()
+    pools: tuple[str, ...] = ()

@@ -328,6 +328,7 @@ METHODS: tuple[Method, ...] = (
     _row(_CLUSTER, r.SetVmRetentionRequest, r.VmRetentionReply, "retention.write", _REPLICATED),
     _row(_CLUSTER, r.GetRestorePauseRequest, r.RestorePauseReply, "state.read"),
     _row(_CLUSTER, r.SetRestorePauseRequest, r.RestorePauseReply, "member.write", _REPLICATED),
+    _row(_CLUSTER, r.DeclareLostRequest, r.RestorePauseReply, "member.write", _REPLICATED),
     _row(_CLUSTER, r.GetHaStatusRequest, r.HaStatusReply),
     _row(_CLUSTER, r.PlanHaRequest, r.HaPlanReply),
     _row(_CLUSTER, r.SetHaArmedRequest, r.HaStatusReply, "member.write", _REPLICATED),

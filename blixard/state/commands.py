@@ -33,7 +33,7 @@ from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, SetRestorePause
+from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, DeclareLost, SetRestorePause
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
 from blixard.state import (
@@ -64,6 +64,7 @@ from blixard.state.nodes import (
     members,
     nodes,
     restore_pause,
+    site_losses,
     state_check,
 )
 from blixard.state.placement import capacity, cordons, platforms
@@ -124,6 +125,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.RemoveVm: CommandSpec(
         vms.remove, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
+    ),
+    DeclareLost: CommandSpec(
+        site_losses.declare_lost,
+        "cluster/recovery",
+        site_losses.audit_fields,
+        level=RESTORE_PAUSE_LEVEL,
     ),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,

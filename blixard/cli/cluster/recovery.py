@@ -2,12 +2,131 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.failures import CommandError, MultiTargetError
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
+from blixard.cli.base.values import seconds
 from blixard.cli.views.records import format_time
+from blixard.model.errors import BlixardError, Code
 from blixard.model.restore_pause import RestorePause
 
 _PAUSED_WORK = "backup schedules, off-site copies, pruning and cleanup"
+
+LostPools = Annotated[
+    list[str] | None,
+    typer.Option("--lost-pool", metavar="NAME", help="A pool that is lost for good. Repeatable."),
+]
+
+
+@command("cluster recovery plan")
+async def plan(
+    session: Session,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="Backup of the cluster state.")],
+    settings: Annotated[
+        Path | None,
+        typer.Option(
+            "--settings",
+            metavar="FILE",
+            help="Daemon settings that define the stores. Default: /etc/blixard/blixard.toml.",
+        ),
+    ] = None,
+    lost_pools: LostPools = None,
+    rehearsal: Annotated[
+        bool, typer.Option("--rehearsal", help="Plan a rehearsal, which uses no pool.")
+    ] = False,
+) -> None:
+    """Show what each VM would lose with all hosts.
+
+    The command reads the state backup, and this host's stores and buckets. It needs no cluster,
+    and changes nothing.
+
+    Examples:
+        blixard cluster recovery plan cluster.state
+    """
+    from blixard.cli.cluster.recovery_plan import make_plan  # noqa: PLC0415 - slow to import
+
+    found = await make_plan(file, settings, lost_pools or (), rehearsal=rehearsal)
+    lines = [
+        f"state of {format_time(found.state_at_ms)}, with the nodes {', '.join(found.nodes)}",
+        *(f"{vm.name}: {vm.loss}" for vm in found.vms),
+        *(f"warning: {warning}" for warning in found.warnings),
+    ]
+    session.show(found, lambda: "".join(f"{line}\n" for line in lines))
+
+
+@command("cluster recovery restore-vms")
+async def restore_vms(
+    session: Session,
+    hosts_are_off: Annotated[
+        bool,
+        typer.Option(
+            "--hosts-are-off",
+            help="Confirm that the nodes that have not joined are off, and take over their VMs.",
+        ),
+    ] = False,
+    lost_pools: LostPools = None,
+    add: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--add", metavar="NAME", help="Also restore a VM that the state lacks. Repeatable."
+        ),
+    ] = None,
+    start: Annotated[
+        bool, typer.Option("--start/--no-start", help="Start the VMs that were running.")
+    ] = True,
+    at_once: Annotated[
+        int, typer.Option("--at-once", min=1, metavar="N", help="Number of concurrent restores.")
+    ] = 4,
+    timeout: Annotated[
+        int | None,
+        typer.Option(
+            "--timeout",
+            parser=seconds,
+            metavar="TIME",
+            help="Time to wait for a pool or a start. Default: 5m.",
+        ),
+    ] = None,
+) -> None:
+    """Restore all lost disks, and start the VMs in order.
+
+    Each lost disk is restored from its VM's best recovery point. Disks that have survived are
+    kept. You can interrupt the command, and run it again.
+
+    Examples:
+        blixard cluster recovery restore-vms
+        blixard cluster recovery restore-vms --hosts-are-off --lost-pool nfs
+    """
+    from blixard.cli.cluster.recovery_run import SiteRecovery  # noqa: PLC0415 - slow to import
+
+    client = session.client
+    if (current := await client.restore_pause()) is None:
+        message = "the cluster is not paused: run 'blixard cluster recovery pause' first"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    changed = await client.declare_lost(hosts_are_off=hosts_are_off, pools=lost_pools or ())
+    recovery = SiteRecovery(
+        client,
+        hosts_are_off=hosts_are_off,
+        at_once=at_once,
+        timeout_seconds=timeout or 300,
+        report=session.print_status,
+    )
+    results = await recovery.run(set(current.running_vms if start else ()), add or ())
+    failed = {
+        vm.name: CommandError(BlixardError(Code.FAILED_PRECONDITION, vm.error), "")
+        for vm in results
+        if vm.error
+    }
+    session.show_result(
+        {"changed": changed or any(vm.actions for vm in results), "vms": results},
+        f"{len(results) - len(failed)} of {len(results)} VMs are recovered",
+    )
+    if failed:
+        raise MultiTargetError(failed)
 
 
 @command("cluster recovery status")
@@ -18,7 +137,12 @@ async def status(session: Session) -> None:
         blixard cluster recovery status
     """
     current = await session.client.restore_pause()
-    session.show({"pause": current}, lambda: f"{_describe(current)}\n")
+    cluster, volumes = await session.client.status(), await session.client.volumes()
+    is_empty = len(cluster.nodes) <= 1 and not (cluster.vms or cluster.images or volumes)
+    session.show(
+        {"cluster_id": cluster.cluster_id, "is_empty": is_empty, "pause": current},
+        lambda: f"{_describe(current)}\n",
+    )
 
 
 @command("cluster recovery pause")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
 from blixard.model.restore_pause import RestorePause
@@ -20,3 +22,8 @@ class RestorePauseCalls(Calls):
         """Pause or resume schedules, off-site copies, pruning and cleanup."""
         request = r.SetRestorePauseRequest(resume=not paused, dry_run=dry_run)
         return await self._unary(request, r.RestorePauseReply)
+
+    async def declare_lost(self, *, hosts_are_off: bool = False, pools: Sequence[str] = ()) -> bool:
+        """Give up pools, and the nodes that have not joined again. Return whether any existed."""
+        request = r.DeclareLostRequest(hosts_are_off=hosts_are_off, pools=tuple(pools))
+        return (await self._unary(request, r.RestorePauseReply)).changed

@@ -31,7 +31,7 @@ def make_backup_stores(
         keys={name: Path(path) for name, path in settings.backup.keys.items()},
         node=settings.node.name,
         old_keys=[Path(path) for path in settings.backup.old_keys],
-        is_read_only=lambda: state().is_rehearsal,
+        is_read_only=lambda: settings.backup.read_only or state().is_rehearsal,
     )
 
 

@@ -77,7 +77,7 @@ from blixard.model.replicated.stored_spec import (
     stored_rules,
     stored_spec,
 )
-from blixard.model.restore_pause import SetRestorePause
+from blixard.model.restore_pause import DeclareLost, SetRestorePause
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -829,6 +829,7 @@ Body = (
     | DeleteVm
     | RemoveVm
     | SetRestorePause
+    | DeclareLost
     | deleted_vms.SetVmRetention
     | deleted_vms.RetainVm
     | deleted_vms.UndeleteVm

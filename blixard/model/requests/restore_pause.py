@@ -22,3 +22,15 @@ class RestorePauseReply(Value, frozen=True):
 
     pause: RestorePause | None = None
     changed: bool = False
+
+
+class DeclareLostRequest(Value, frozen=True):
+    """Gives up what will not come back after a state restore, so that its VMs can be restored.
+
+    :param hosts_are_off: confirms that the hosts of all nodes that have not joined again are off.
+        Their VMs and volumes are assigned to the other nodes.
+    :param pools: the pools to delete. Their disks count as lost. Unknown names are ignored.
+    """
+
+    hosts_are_off: bool = False
+    pools: tuple[str, ...] = ()

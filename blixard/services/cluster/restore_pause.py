@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.restore_pause import SetRestorePause
+from blixard.model.restore_pause import DeclareLost, SetRestorePause
 from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.site_losses import absent_nodes
 
 
 async def get_restore_pause(
@@ -29,5 +30,19 @@ async def set_restore_pause(
         body = decide(ctx.node_ctx.state).body
         state = ctx.node_ctx.state if body is None else ctx.dry_run(body)
         return r.RestorePauseReply(pause=state.restore_pause, changed=body is not None)
+    outcome = await ctx.commit(decide)
+    return r.RestorePauseReply(pause=ctx.node_ctx.state.restore_pause, changed=outcome is not None)
+
+
+async def declare_lost(ctx: CallContext, request: r.DeclareLostRequest) -> r.RestorePauseReply:
+    """Give up the lost pools, and the nodes that have not joined again."""
+
+    def decide(state: ClusterState) -> Decision:
+        body = DeclareLost(
+            nodes=absent_nodes(state) if request.hosts_are_off else (),
+            pools=tuple(sorted(set(request.pools).intersection(state.pools))),
+        )
+        return Decision(body=body if body.nodes or body.pools else None)
+
     outcome = await ctx.commit(decide)
     return r.RestorePauseReply(pause=ctx.node_ctx.state.restore_pause, changed=outcome is not None)

@@ -13,7 +13,11 @@ from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.cluster import bmcs, certificates, enrolments, join, placement_rules, platform
 from blixard.services.cluster.members import MemberService
-from blixard.services.cluster.restore_pause import get_restore_pause, set_restore_pause
+from blixard.services.cluster.restore_pause import (
+    declare_lost,
+    get_restore_pause,
+    set_restore_pause,
+)
 from blixard.services.cluster.resync import ResyncService
 from blixard.services.cluster.service import ClusterService
 from blixard.services.cluster.state_backup import backup_state
@@ -30,6 +34,11 @@ ENROLMENT_USES_MAX = 1000
 def _check_uses(value: int, field: str) -> None:
     if value > ENROLMENT_USES_MAX:
         raise invalid(field, f"{value} is out of range: 1 to {ENROLMENT_USES_MAX}")
+
+
+def _check_pools(names: tuple[str, ...], field: str) -> None:
+    for name in names:
+        VM_NAME.check(name, field)
 
 
 _OPTIONAL_MEMBER = {"name": optional(VM_NAME)}
@@ -56,6 +65,12 @@ RPCS = (
     ),
     Rpc(r.GetRestorePauseRequest, get_restore_pause),
     Rpc(r.SetRestorePauseRequest, set_restore_pause, level=RESTORE_PAUSE_LEVEL),
+    Rpc(
+        r.DeclareLostRequest,
+        declare_lost,
+        {"pools": Rule(_check_pools, {"items": {"type": "string", **VM_NAME.keywords}})},
+        level=RESTORE_PAUSE_LEVEL,
+    ),
     Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),
     Rpc(r.HealthCheckRequest, bound(ClusterService, lambda s: s.health_check)),
     Rpc(r.ListNodesRequest, bound(ClusterService, lambda s: s.list_nodes)),

@@ -9,17 +9,18 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.ha import HaMode
 from blixard.model.pool import DiskLocation
 from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import VmRecord
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
+from blixard.model.restore_pause import NOT_EXAMINED, RESTORE_PAUSE_LEVEL
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import with_level
 from blixard.state.nodes.force_new_cluster import revoke_all_tokens
 from blixard.state.nodes.restore_pause import new_pause
+from blixard.state.nodes.site_losses import without_pool
 from blixard.state.tables import vms as vm_table
+from blixard.state.vm.lost_disks import assume_all_created
 
 
 def restored(state: ClusterState, *, rehearsal: bool = False) -> ClusterState:
@@ -30,7 +31,13 @@ def restored(state: ClusterState, *, rehearsal: bool = False) -> ClusterState:
     # The restoring node is the only member, so it would activate the level anyway. Doing so now
     # protects the state of an older version from the daemon's first step on.
     state = with_level(revoke_all_tokens(state), RESTORE_PAUSE_LEVEL)
-    state = replace(_without_pending_work(state), restore_pause=pause)
+    state = _without_pending_work(assume_all_created(state))
+    # Each node attaches to its local pools again, because a new host has empty file systems.
+    pools = {
+        name: pool if pool.spec.shared else replace(pool, reports={}, verified=())
+        for name, pool in state.pools.items()
+    }
+    state = replace(state, pools=HashTrieMap(pools), restore_pause=pause)
     return _isolated(state) if pause.rehearsal else state
 
 
@@ -70,8 +77,8 @@ def _at_rest(location: DiskLocation) -> DiskLocation:
 
 def _settled(vm: VmRecord) -> VmRecord:
     report = replace(vm.report, power_generation=vm.power_generation)
-    if report.state is VmState.CREATING:  # The disk may have been created and filled since.
-        report = replace(report, state=VmState.STOPPED)
+    if report.state is not VmState.FAILED:  # A failed VM keeps its message until its next start.
+        report = replace(report, message=NOT_EXAMINED)
     return replace(
         vm,
         spec=replace(vm.spec, pool=vm.location.pool),
@@ -93,29 +100,10 @@ def _isolated(state: ClusterState) -> ClusterState:
     Local pools are removed too, because their paths can be network mounts. All disks are then
     recorded in the data directory, where they are missing until they are restored.
     """
-    volumes = {
-        name: replace(volume, pool=UNSET, file_location=UNSET)
-        for name, volume in state.volumes.items()
-    }
+    for name in sorted(state.pools):
+        state = without_pool(state, name)
     state = replace(
-        state,
-        pools=HashTrieMap(),
-        bmcs=HashTrieMap(),
-        notifications=Notifications(),
-        deleted_vms=HashTrieMap(),
-        old_disks=HashTrieMap(),
-        volumes=HashTrieMap(volumes),
+        state, bmcs=HashTrieMap(), notifications=Notifications(), old_disks=HashTrieMap()
     )
-    return vm_table.with_all_vms(state, [_in_data_directory(vm) for vm in state.vms.values()])
-
-
-def _in_data_directory(vm: VmRecord) -> VmRecord:
-    ha = HaMode.NONE if vm.location.is_shared else vm.spec.ha
-    return replace(
-        vm,
-        spec=replace(vm.spec, pool="", ha=ha),
-        root_location=UNSET,
-        standbys=UNSET,
-        recovery=UNSET,
-        ceph_clients=UNSET,
-    )
+    vms = [replace(vm, standbys=UNSET, recovery=UNSET) for vm in state.vms.values()]
+    return vm_table.with_all_vms(state, vms)

@@ -103,6 +103,7 @@ blixard_all_settings: >-
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
                {'backup': {'buckets': blixard_backup_bucket_files}} if blixard_backup_bucket_files else {},
                blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
+               {'backup': {'read_only': true}} if blixard_recover_rehearsal | default(false) | bool else {},
                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_uses_native_tls: >-
   {{ not blixard_witness | bool and blixard_settings.migration.data_path | default('auto') != 'tunnel' }}

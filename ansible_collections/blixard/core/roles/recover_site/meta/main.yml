@@ -1,0 +1,4 @@
+---
+galaxy_info:
+  standalone: false
+  description: Rebuilds a lost cluster from backups, and brings its VMs back
