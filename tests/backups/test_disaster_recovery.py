@@ -1,83 +1,123 @@
-"""After all hosts are lost, docs/operations/disaster-recovery.md restores the cluster and VMs."""
+"""After all hosts are lost, ``blixard cluster recovery`` brings the VMs back."""
 
 from __future__ import annotations
 
-import asyncio
+import json
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.fake import content
-from blixard.hypervisor.host.layout import Layout
-from blixard.model.replicated.members import MemberRole
+from blixard.client import Client
+from blixard.model.vm import VmState
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, join
-from tests.support.programs.command import run_command
-from tests.support.programs.daemon import ROOT, DaemonProcess
-from tests.support.vm.backups import BLOCK, seeded_bytes
-from tests.support.waiting import is_unavailable, until
+from tests.support.clusters.site import Site, run_cli
+from tests.support.programs.daemon import DaemonProcess
+from tests.support.vm.backups import seeded_bytes
+from tests.support.vm.installer import installer_iso
 
 pytestmark = pytest.mark.slow
 
-VMS = {"web1": "n1", "web2": "n2"}
+RESTORE_VMS = "cluster recovery restore-vms"
 
 
-def run_cli(daemon: DaemonProcess, line: str) -> None:
-    result = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
-    assert result.returncode == 0, (line, result.stderr)
+@pytest.fixture
+def site(daemons: Daemons, tmp_path: Path) -> Site:
+    return Site(daemons, tmp_path)
 
 
-def disk(daemon: DaemonProcess, name: str) -> Path:
-    return Layout(daemon.data_dir).vm(blixard(daemon, "vm", "show", name)["uuid"]).disk
+def prepare(node: DaemonProcess, directory: Path, *pools: str) -> None:
+    """Create the store, three images, and the pools ``shared`` and ``local`` if requested."""
+    images = {"tiny": seeded_bytes("tiny"), "base": seeded_bytes("base"), "iso": installer_iso(b"")}
+    with Client(node.endpoint) as client:
+        client.init_vm_backup_store("nas")
+        for name, content in images.items():
+            (directory / name).write_bytes(content)
+            client.upload_image(directory / name, name, "1")
+    for name in pools:
+        (directory / name).mkdir()
+        shared = "--shared" if name == "shared" else ""
+        run_cli(node, f"pool create {name} --path {directory / name} --plain-directory {shared}")
 
 
-def test_cluster_and_its_vms_are_restored(daemons: Daemons, tmp_path: Path) -> None:
-    def installed(name: str) -> DaemonProcess:
-        store = {"backup.stores": f"nas={tmp_path}/nas", "cluster.bind_address": free_address()}
-        daemon = daemons(name=name, settings=store)
-        daemon.start()
-        return daemon
-
-    old = {name: installed(name) for name in VMS.values()}
-    first, originals = old["n1"], {}
-    asyncio.run(join(first, old["n2"], MemberRole.VOTER))
-    (tmp_path / "image").write_bytes(seeded_bytes("image"))
-    run_cli(first, f"image import {tmp_path}/image --name tiny --version 1")
-    run_cli(first, "vm backup init nas")
-    for name, node in VMS.items():
-        run_cli(old[node], f"volume create {name}-data --size 1MiB")
-        run_cli(
-            first, f"vm create {name} --image tiny:1 --node {node} --volume {name}-data --start"
-        )
-        path = disk(old[node], name)
-        content.write(path, BLOCK, seeded_bytes(name))
-        originals[name] = path.parent.name, content.DiskContent(path).blocks()
+def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Path) -> None:
+    first = site.host("n1")
+    nodes = {"n1": first, "n2": site.host("n2", first)}
+    prepare(first, tmp_path)
+    data = {}
+    for order, (name, node) in enumerate(reversed(nodes.items())):
+        options = f"--node {name} --volume {name}:1MiB --autostart-order {order}"
+        run_cli(first, f"vm create {name} --image tiny {options}")
+        data |= {disk: site.write(node, disk, disk) for disk in (f"vm/{name}", f"volume/{name}")}
     run_cli(first, "vm backup create --all")
-    run_cli(first, f"cluster backup {tmp_path}/state")
-    shutil.copytree(first.data_dir / "pki", tmp_path / "pki")
-    for lost in old.values():
-        lost.kill()
+    site.save(first)
+    for node in nodes.values():
+        node.kill()
 
-    new = installed("n1")
-    assert new.stop() == 0
-    shutil.rmtree(new.data_dir / "pki")
-    shutil.copytree(tmp_path / "pki", new.data_dir / "pki")
-    subprocess.run([*new.command(), "--restore", tmp_path / "state", "--yes"], cwd=ROOT, check=True)
-    new.start()
-
-    async def has_lost_its_disk() -> bool:
-        status = blixard(new, "vm", "show", "web1")["status"]
-        return (status["state"], status["addresses"]) == ("failed", []) and status["root_disk_lost"]
-
-    asyncio.run(until(has_lost_its_disk, ignore=is_unavailable))
+    new = site.restored_host("n1")
+    assert "n2 has not joined" in run_cli(new, f"{RESTORE_VMS} --no-start", fails=True)
+    output = run_cli(new, f"{RESTORE_VMS} --hosts-are-off")
+    assert output.index("n2: started") < output.index("n1: started")
+    assert "n1: restored" not in output
     run_cli(new, "cluster remove n2 --data-lost --yes")
-    run_cli(new, "vm delete web1 --force --yes")
-    run_cli(new, "volume delete web1-data --yes")
-    for name in VMS:
-        run_cli(new, f"vm backup restore {name} --keep-identity --start")
-        path = disk(new, name)
-        assert (path.parent.name, content.DiskContent(path).blocks()) == originals[name]
-    volumes = blixard(new, "volume", "list")
-    assert [volume["name"] for volume in volumes] == ["web1-data", "web2-data"]
+    assert {disk: site.read(new, disk) for disk in data} == data
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
+    old = site.host("n1")
+    prepare(old, tmp_path, "shared", "local")
+    run_cli(old, "volume create kept --size 1MiB --pool shared")
+    run_cli(old, "volume create lost --size 1MiB")
+    run_cli(old, "vm create kept --image base --pool shared --volume lost --cdrom iso")
+    run_cli(old, "vm create lost --image tiny --pool local --volume kept --deletion-protection")
+    run_cli(old, "vm create desk --disk 8MiB --cdrom iso")
+    data = {disk: site.write(old, disk, disk) for disk in ("vm/lost", "volume/lost", "vm/desk")}
+    run_cli(old, "vm backup create --all")
+    run_cli(old, "vm create unsaved --image tiny")
+    site.save(old)
+    run_cli(old, "vm create newer --image tiny")
+    data |= {disk: site.write(old, disk, disk) for disk in ("vm/kept", "volume/kept", "vm/newer")}
+    run_cli(old, "vm backup create newer")
+    old.kill()
+    shutil.rmtree(tmp_path / "local")
+    (tmp_path / "local").mkdir()
+
+    (tmp_path / "settings").write_text(f'[backup.stores]\nnas = "{tmp_path}/nas"\n')
+    plan = run_cli(old, f"cluster recovery plan {tmp_path}/state --settings {tmp_path}/settings")
+    assert "desk: loses the changes since backup" in plan
+    assert "keeps volume kept in pool shared" in plan
+    assert "unsaved: loses ALL data" in plan
+    assert "newer: is newer than the state" in plan
+
+    new = site.restored_host("n1")
+    assert "is not lost" in run_cli(new, f"{RESTORE_VMS} --lost-pool shared", fails=True)
+    output = run_cli(new, f"{RESTORE_VMS} --add newer --timeout 2m", fails=True)
+    assert "4 of 5 VMs are recovered" in output, output
+    assert {disk: site.read(new, disk) for disk in data} == data
+    with Client(new.endpoint) as client:
+        vms = client.list_vms()
+        assert [volume.name for volume in client.volumes()] == ["kept", "lost"]
+    running = [vm.spec.name for vm in vms if vm.status.state is VmState.RUNNING]
+    assert running == ["desk", "kept", "lost"]
+    run_cli(new, "vm delete unsaved --force --yes")
+    assert not json.loads(run_cli(new, f"{RESTORE_VMS} --add newer --output json"))["changed"]
+
+
+@pytest.mark.long
+def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Path) -> None:
+    old = site.host("n1")
+    prepare(old, tmp_path, "shared")
+    run_cli(old, "vm create web --image tiny --pool shared --volume data:1MiB")
+    data = {disk: site.write(old, disk, disk) for disk in ("vm/web", "volume/data")}
+    run_cli(old, "vm backup create web")
+    run_cli(old, "vm snapshot create web before")
+    site.save(old)
+    old.kill()
+    shutil.rmtree(tmp_path / "shared")
+
+    new = site.restored_host("n1")
+    assert "--lost-pool shared" in run_cli(new, f"{RESTORE_VMS} --timeout 5s", fails=True)
+    run_cli(new, f"{RESTORE_VMS} --lost-pool shared")
+    assert {disk: site.read(new, disk) for disk in data} == data

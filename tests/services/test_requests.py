@@ -324,6 +324,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.PurgeDeletedVmRequest(name="deleted2"),
         r.PurgeDeletedVmRequest(name="x"),
     ),
+    "ClusterService/DeclareLost": (
+        r.DeclareLostRequest(pools=("never",)),
+        r.DeclareLostRequest(pools=("other",)),
+    ),
     "ClusterService/SetRestorePause": (
         r.SetRestorePauseRequest(),
         r.SetRestorePauseRequest(resume=True),

@@ -82,7 +82,7 @@ async def restore_vms(
     at_once: Annotated[
         int, typer.Option("--at-once", min=1, metavar="N", help="Number of concurrent restores.")
     ] = 4,
-    timeout: Annotated[
+    timeout_seconds: Annotated[
         int | None,
         typer.Option(
             "--timeout",
@@ -112,7 +112,7 @@ async def restore_vms(
         client,
         hosts_are_off=hosts_are_off,
         at_once=at_once,
-        timeout_seconds=timeout or 300,
+        timeout_seconds=timeout_seconds or 300,
         report=session.print_status,
     )
     results = await recovery.run(set(current.running_vms if start else ()), add or ())

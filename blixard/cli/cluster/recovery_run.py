@@ -225,8 +225,6 @@ class SiteRecovery:
                 return
             point = await self._best_point(name, backups_only=True)
             await self._restore_disk(vm, point, "", scratch)
-        image_name, _, version = vm.image.partition(":")
-        await self._client.verify_image(image_name, version)
         await self._client.delete_volume(scratch)
         self._record(name, f"restored image {vm.image}")
 

@@ -139,6 +139,7 @@ class VolumeRestoreService:
                 else:
                     async with self._import_tracker.track_import():
                         await writer.write_root_as_volume(stage.staging, record.uuid, pool)
+                    await _report_image(node_ctx, body.image.sha256)
                     # The volume now has its own copy of the image's data. Request a cleanup of the
                     # image store, which removes the image unless a record refers to it.
                     await self._import_tracker.on_record_deleted()
@@ -165,6 +166,13 @@ async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> O
     )
     memo = backup.id.encode()
     return await ctx.commit(lambda _: Decision(body=_command(ctx, record, backup), memo=memo))
+
+
+async def _report_image(node_ctx: NodeContext, sha256: str) -> None:
+    """Record that this node has the backup's image, for which a surviving disk may be waiting."""
+    if node_ctx.state.image_by_content(sha256) is not None:
+        await node_ctx.image_ports.image_replicas.record(sha256)
+        await node_ctx.image_ports.health.report(sha256, damaged=False)
 
 
 def _lost_volume(node_ctx: NodeContext, name: str) -> VolumeRecord | None:

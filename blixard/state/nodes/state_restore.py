@@ -22,6 +22,12 @@ from blixard.state.nodes.site_losses import without_pool
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.lost_disks import assume_all_created
 
+EPOCH_MARGIN = 100_000
+"""More than the number of times that a VM can have changed nodes since a state backup.
+
+A shared pool keeps a VM's UEFI variables and TPM state by epoch, and the highest epoch counts.
+"""
+
 
 def restored(state: ClusterState, *, rehearsal: bool = False) -> ClusterState:
     """Return the paused state. The state of a rehearsal always gives another rehearsal."""
@@ -79,6 +85,8 @@ def _settled(vm: VmRecord) -> VmRecord:
     report = replace(vm.report, power_generation=vm.power_generation)
     if report.state is not VmState.FAILED:  # A failed VM keeps its message until its next start.
         report = replace(report, message=NOT_EXAMINED)
+    if vm.location.is_shared:
+        vm = replace(vm, epoch=vm.permit_epoch + EPOCH_MARGIN, recovery=UNSET)
     return replace(
         vm,
         spec=replace(vm.spec, pool=vm.location.pool),

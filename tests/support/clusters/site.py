@@ -7,10 +7,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from blixard.client import Client
 from blixard.hypervisor.fake import content
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, join
+from tests.daemon.cluster.test_cluster import free_address, join
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.vm.backups import BLOCK, seeded_bytes
@@ -66,11 +67,12 @@ class Site:
         return daemon
 
     def disk(self, daemon: DaemonProcess, resource: str) -> Path:
-        """Return the file of ``vm/NAME`` or ``volume/NAME``, on this host or else in ``shared``."""
+        """Return the file of ``vm/NAME`` or ``volume/NAME``, on this host or else in a pool."""
         kind, name = resource.split("/")
-        uuid = blixard(daemon, kind, "show", name)["uuid"]
+        with Client(daemon.endpoint) as client:
+            uuid = client.vm(name).uuid if kind == "vm" else client.volume(name).uuid
         pattern = f"vms/{uuid}/root.qcow2" if kind == "vm" else f"volumes/{uuid}*"
-        roots = (daemon.data_dir, self.directory / "shared")
+        roots = (daemon.data_dir, self.directory)
         return next(path for root in roots for path in root.rglob(pattern))
 
     def write(self, daemon: DaemonProcess, resource: str, seed: str) -> object:
