@@ -46,7 +46,7 @@ def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Pa
     prepare(first, tmp_path)
     data = {}
     for order, (name, node) in enumerate(reversed(nodes.items())):
-        options = f"--node {name} --volume {name}:1MiB --autostart-order {order}"
+        options = f"--node {name} --volume {name},size=1MiB --autostart-order {order}"
         run_cli(first, f"vm create {name} --image tiny {options}")
         data |= {disk: site.write(node, disk, disk) for disk in (f"vm/{name}", f"volume/{name}")}
     run_cli(first, "vm backup create --all")
@@ -95,6 +95,7 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     assert "is not lost" in run_cli(new, f"{RESTORE_VMS} --lost-pool shared", fails=True)
     output = run_cli(new, f"{RESTORE_VMS} --add newer --timeout 2m", fails=True)
     assert "4 of 5 VMs are recovered" in output, output
+    assert "restored image tiny" not in output
     assert {disk: site.read(new, disk) for disk in data} == data
     with Client(new.endpoint) as client:
         vms = client.list_vms()
@@ -109,7 +110,7 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
 def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")
     prepare(old, tmp_path, "shared")
-    run_cli(old, "vm create web --image tiny --pool shared --volume data:1MiB")
+    run_cli(old, "vm create web --image tiny --pool shared --volume data,size=1MiB")
     data = {disk: site.write(old, disk, disk) for disk in ("vm/web", "volume/data")}
     run_cli(old, "vm backup create web")
     run_cli(old, "vm snapshot create web before")

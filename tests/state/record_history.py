@@ -89,6 +89,7 @@ from tests.state.ha_history import append_ha_commands
 from tests.state.notification_history import append_notification_commands
 from tests.state.old_disk_history import append_old_disk_commands
 from tests.state.session_history import append_session_commands
+from tests.state.site_history import append_site_commands
 from tests.state.test_recorded_history import code_of
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.migration.operations import advance_migration, begin_migration, migration_record
@@ -1045,6 +1046,7 @@ async def main(target: Path) -> None:
     append_notification_commands(recorded)
     append_ha_commands(recorded)
     append_old_disk_commands(recorded)
+    append_site_commands(recorded)
     history = format_history(recorded)
     target.write_text(history)
     *lines, _ = history.splitlines()

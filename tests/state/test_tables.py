@@ -22,6 +22,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.requests import WatchKind
+from blixard.model.restore_pause import DeclareLost
 from blixard.model.schedule import BackupScheduleSpec, DropSchedule, PutSchedule
 from blixard.model.tenant import SHARED
 from blixard.model.vm_recovery import DeleteOldDisk
@@ -86,7 +87,7 @@ INTERNAL = {
     "identity and counters": "cluster_id level clock_ms age_ms last_network_number",
 }
 """The fields that are not tables of resources."""
-CLUSTER_COMMANDS = (c.RemoveMember, c.UncordonNode)
+CLUSTER_COMMANDS = (c.RemoveMember, c.UncordonNode, DeclareLost)
 """These commands act on a node, and change the records of several tenants as a side effect."""
 
 

@@ -204,7 +204,7 @@ class SiteRecovery:
         if vm.image and not any(pool.name == vm.spec.pool and pool.is_rbd for pool in pools):
             async with self._image_locks[vm.image]:
                 await self._restore_base_image(vm)
-        if vm.status.state is VmState.CREATING:
+        if (await self._client.vm(name)).status.state is VmState.CREATING:
             await self._wait(name, WaitCondition.DEFINED)
 
     async def _is_image_lost(self, key: str) -> bool:

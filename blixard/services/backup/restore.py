@@ -158,6 +158,8 @@ async def write_and_commit(
         node_ctx.image_ports.image_replicas.hold_imported(stored.sha256),
         stage_restore(node_ctx, restore_plan.staging_id) as stage,
     ):
+        # The import may have brought back a replica that this node had reported as missing.
+        await node_ctx.image_ports.health.report(stored.sha256, damaged=False)
         await writer.write_disks(stage.staging, restore_plan.volume_uuids, restore_plan.spec)
         await before_commit()
         memo = restore_plan.backup.id.encode()

@@ -172,7 +172,6 @@ async def _report_image(node_ctx: NodeContext, sha256: str) -> None:
     """Record that this node has the backup's image, for which a surviving disk may be waiting."""
     if node_ctx.state.image_by_content(sha256) is not None:
         await node_ctx.image_ports.image_replicas.record(sha256)
-        await node_ctx.image_ports.health.report(sha256, damaged=False)
 
 
 def _lost_volume(node_ctx: NodeContext, name: str) -> VolumeRecord | None:

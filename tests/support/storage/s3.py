@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from blixard.backups.store_io.s3.bucket_file import BucketFile
 from blixard.backups.store_io.s3.client import connect
 from tests.support.programs.daemon import ROOT
-from tests.support.storage.ceph import ceph_cluster
+from tests.support.storage.ceph import Ceph, ceph_cluster
 from tests.support.waiting import wait_until
 
 SERVERS = ("radosgw", "seaweedfs")
@@ -85,14 +85,21 @@ class Bucket:
 
 
 @contextmanager
-def s3_server(kind: str) -> Iterator[str]:
-    """Run one of `SERVERS`, and yield its endpoint."""
+def s3_server(kind: str, ceph: Ceph | None = None) -> Iterator[str]:
+    """Run one of `SERVERS`, and yield its endpoint.
+
+    :param ceph: a running cluster for radosgw, which then listens on the monitor's address.
+    """
+    address = "127.0.0.1" if ceph is None else ceph.monitor.rpartition(":")[0]
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(TemporaryDirectory()))
-        directory = stack.enter_context(ceph_cluster()).directory if kind == "radosgw" else scratch
+        if kind == "radosgw" and ceph is None:
+            ceph = stack.enter_context(ceph_cluster())
+        directory = scratch if ceph is None else ceph.directory
         port, log = _free_ports(), scratch / "server.log"
         server = subprocess.Popen(
             [ROOT / "scripts" / "s3-server", kind, directory, str(port)],
+            env=os.environ | {"RADOSGW_ADDRESS": address},
             stdin=subprocess.DEVNULL,
             stdout=stack.enter_context(log.open("wb")),
             stderr=subprocess.STDOUT,
@@ -104,10 +111,10 @@ def s3_server(kind: str) -> Iterator[str]:
         def is_listening() -> bool:
             assert server.poll() is None, log.read_text()
             with socket.socket() as probe:
-                return not probe.connect_ex(("127.0.0.1", port))
+                return not probe.connect_ex((address, port))
 
         wait_until(is_listening, log.read_text, _START_SECONDS)
-        yield f"http://127.0.0.1:{port}"
+        yield f"http://{address}:{port}"
 
 
 def _free_ports() -> int:
