@@ -152,6 +152,7 @@ WITHOUT_A_MODULE = {
         "FollowOperation ListVmImageCopies GetNodeDiagnostics"
     ),
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
+    "the role recover_site uses the CLI for it": "GetRestorePause DeclareLost",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "ReadState "
