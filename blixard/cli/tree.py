@@ -179,6 +179,7 @@ _POOL = _group(
     Choose a pool, or move a root disk, with 'blixard vm update NAME --pool POOL'.
     """,
     *_commands("cluster.pool", "create list show update delete"),
+    *_commands("cluster.orphans", "orphans adopt"),
 )
 _VOLUME = _group(
     "volume",

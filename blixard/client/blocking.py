@@ -141,6 +141,8 @@ class Client:
     set_restore_pause = _blocking(AsyncClient.set_restore_pause)
     declare_lost = _blocking(AsyncClient.declare_lost)
     deleted_vms = _blocking(AsyncClient.deleted_vms)
+    orphaned_disks = _blocking(AsyncClient.orphaned_disks)
+    adopt_disk = _blocking(AsyncClient.adopt_disk)
     recreate_vm_disk = _blocking(AsyncClient.recreate_vm_disk)
     undelete_vm = _blocking(AsyncClient.undelete_vm)
     purge_deleted_vm = _blocking(AsyncClient.purge_deleted_vm)

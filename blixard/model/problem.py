@@ -44,6 +44,7 @@ class ProblemKind(StrEnum):
     IMAGE_DAMAGED = "image_damaged"
     HA_DISARMED = "ha_disarmed"
     SPLIT_BRAIN = "split_brain"
+    GUEST_ON_WRONG_NODE = "guest_on_wrong_node"
     MIGRATION_WAITING = "migration_waiting"
     VM_DISK_LOST = "vm_disk_lost"
     VOLUME_LOST = "volume_lost"
@@ -66,6 +67,7 @@ class ProblemKind(StrEnum):
     DRILL_FAILED = "drill_failed"
     OPERATION_FAILED = "operation_failed"
     NOTIFICATION_FAILING = "notification_failing"
+    ORPHANED_DISKS = "orphaned_disks"
     OLD_DISK = "old_disk"
 
 

@@ -43,6 +43,7 @@ from tests.services.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
 from tests.support.migration.operations import begin_two_migrations, record_drain
 from tests.support.network.web_server import file, web_server
+from tests.support.storage.orphans import ORPHAN_UUID, add_orphaned_volume
 from tests.support.vm.archives import MANIFEST, valid_archive
 from tests.support.vm.backups import KNOWN_ID, create_known_backup
 from tests.support.vm.deleted import create_deleted_vms
@@ -253,6 +254,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/a")),
         r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/b")),
     ),
+    "PoolService/AdoptDisk": (
+        r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="adopted")),
+        r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="x")),
+    ),
     "PoolService/DeletePool": (r.DeletePoolRequest(name="old"), r.DeletePoolRequest(name="never")),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
     "NetworkService/SetNetwork": (
@@ -434,6 +439,19 @@ async def prepare_lost_disk(node: InProcessNode) -> None:
         await node.propose(c.CreateVm(vm=_renamed_copy(template, "diskless")))
 
 
+async def prepare_orphan(node: InProcessNode) -> None:
+    """Create, once, the shared pool `strays` with an orphaned volume."""
+    if "strays" not in node.state.pools:
+        (path := node.root / "strays").mkdir()
+        spec = PoolSpec(
+            name="strays", path=str(path), shared=True, plain_directory=True, nodes=("n1",)
+        )
+        await node.call("PoolService/SetPool", r.SetPoolRequest(spec=spec))
+        await node.until(lambda: bool(node.state.pools["strays"].verified))
+        await node.backend.create_volume(str(path / "source.qcow2"), 1 << 20)
+        add_orphaned_volume(path, path / "source.qcow2")
+
+
 def _renamed_copy(template: VmRecord, name: str) -> VmRecord:
     spec = replace(template.spec, name=name, nics=())
     return replace(template, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
@@ -451,6 +469,8 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
         request = replace(request, id=old) if getattr(request, "id", "") == "{old}" else request
     if getattr(request, "name", "") == "diskless":
         await prepare_lost_disk(node)
+    if isinstance(request, r.AdoptDiskRequest):
+        await prepare_orphan(node)
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         return [item async for item in node.stream(key, request, **overrides)][-1]
     if method.kind is Kind.UPLOAD:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
+from blixard.model.vm import VmSpec
 
 
 class LostDiskCalls(Calls):
@@ -18,3 +19,22 @@ class LostDiskCalls(Calls):
         """
         request = r.RecreateVmDiskRequest(name=name, volume=volume, dry_run=dry_run)
         return await self._unary(request, r.RecreateVmDiskReply)
+
+    async def orphaned_disks(self, pool: str, *, node: str = "") -> tuple[r.OrphanedDisk, ...]:
+        """List the disks in a shared pool that no VM or volume expects there."""
+        request = r.ListOrphanedDisksRequest(name=pool, node=node)
+        return (await self._unary(request, r.ListOrphanedDisksReply)).disks
+
+    async def adopt_disk(
+        self,
+        pool: str,
+        uuid: str,
+        spec: VmSpec,
+        *,
+        node: str = "",
+        tenant: str = "",
+        dry_run: bool = False,
+    ) -> r.AdoptDiskReply:
+        """Record an orphaned disk as a stopped VM with `spec`, or as the volume `spec.name`."""
+        request = r.AdoptDiskRequest(pool, uuid, spec, node=node, tenant=tenant, dry_run=dry_run)
+        return await self._unary(request, r.AdoptDiskReply)

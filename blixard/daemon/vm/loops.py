@@ -29,6 +29,7 @@ from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.pool_loop import PoolLoop
 from blixard.reconcile.host.security_group_loop import SecurityGroupLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
+from blixard.reconcile.host.stray_loop import StrayLoop
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams, StreamPorts
 from blixard.reconcile.migration.loop import MigrationLoop
@@ -143,7 +144,8 @@ class VmLoops:
             ),
             on_failure=on_failure,
         )
-        self._vms.on_change = self._migrations.on_domain_event
+        self._strays = StrayLoop(ports, on_failure=on_failure)
+        self._vms.on_change = self._on_domain_event
         self._streams.wake_vm = partial(self._vms.wake, urgent=True)
         self._replication_source = ReplicationSourceLoop(replication_ports, on_failure=on_failure)
         self._replication_target = ReplicationTargetLoop(replication_ports, on_failure=on_failure)
@@ -210,6 +212,8 @@ class VmLoops:
             starts_without_quorum=self._no_quorum_starter,
             vm_locks=ports.vm_locks,
             pending_changes=ports.pending_changes,
+            strays=self._strays,
+            pools=pools,
         )
 
     def start(self) -> None:
@@ -227,6 +231,10 @@ class VmLoops:
         self._nat.start()
         self._replication_target.start()
 
+    def _on_domain_event(self, uuid: str) -> None:
+        self._migrations.on_domain_event(uuid)
+        self._strays.on_domain_event(uuid)
+
     def _start_reconciling(self) -> None:
         self._security_groups.confirm()
         self._vms.start()
@@ -234,6 +242,7 @@ class VmLoops:
         self._crash_restarts.start()
         self._full_disks.start()
         self._retention.start()
+        self._strays.start()
         self._replication_source.start()
 
     async def close(self) -> None:
@@ -254,6 +263,7 @@ class VmLoops:
                 self._no_quorum_starter,
                 self._old_disks,
                 self._retention,
+                self._strays,
             )
             for loop in (
                 self._streams,

@@ -80,6 +80,9 @@ class StorageDriver(Protocol):
     async def last_size(self, path: str, run: BlockingRunner) -> int | None:
         """Like `size`, but cheap: the result may lack a change that another host has made."""
 
+    async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
+        """Return a disk's `size`, and the SHA-256 of the image that a node needs for it, or ''."""
+
     async def used_bytes(self, path: str) -> int:
         """Return the space that a disk and its snapshots take up; 0 for a missing disk."""
 
@@ -164,6 +167,9 @@ class NetworkStorageDriver(StorageDriver, Protocol):
 
     async def examine(self, pool: PoolRecord, node: str) -> PoolReport:
         """Ask the storage for a pool's state now. `probe` answers from the latest result."""
+
+    async def mirror_clients(self, path: str) -> set[str]:
+        """Return the IDs of the storage's own mirroring daemons, which keep disks open to read."""
 
     async def fence(
         self,

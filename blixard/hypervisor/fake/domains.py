@@ -29,7 +29,7 @@ from blixard.hypervisor.fake.console import FakeConsole
 from blixard.hypervisor.fake.display import FakeDisplay
 from blixard.hypervisor.fake.faults import Faults
 from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
-from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
+from blixard.hypervisor.fake.overlay import PlaceholderDriver, make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
 from blixard.hypervisor.fake.store import DomainRecord, FakeStore
 from blixard.hypervisor.fake.usage import FakeUsage
@@ -85,7 +85,7 @@ class FakeDomains:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
         self.security_groups = Enforcer()
-        self._storage = self.drivers = StorageDrivers()
+        self._storage = self.drivers = StorageDrivers(directory=PlaceholderDriver())
         self.storage = self._storage.driver
         self.use_rbd_pools = self._storage.rbd.use_pools
         self._networks = replace(networks, cluster=cluster_networks)

@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 from blixard.fileio import sparse
 from blixard.hypervisor.contract.backend import Overlay
+from blixard.hypervisor.contract.storage import BlockingRunner
 from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.storage.directory import DirectoryDriver
 from blixard.model.errors import BlixardError, Code
+
+
+class PlaceholderDriver(DirectoryDriver):
+    """The directory driver for disks that have a header line in place of a qcow2 header."""
+
+    async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
+        line: str = await run(partial(_first_line, Path(path)))
+        return int(line.split()[3]), Path(line.partition(" bytes on ")[2]).name
 
 
 async def make_placeholder(overlay: Overlay) -> bool:

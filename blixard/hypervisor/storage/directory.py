@@ -58,6 +58,10 @@ class DirectoryDriver:
         header: Qcow2Header | None = await run(partial(read_header, Path(path)))
         return None if header is None else header.size_bytes
 
+    async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
+        header: Qcow2Header | None = await run(partial(read_header, Path(path)))
+        return (None, "") if header is None else (header.size_bytes, Path(header.backing_path).name)
+
     async def used_bytes(self, path: str) -> int:
         with file_errors(f"examining {path}"):
             try:

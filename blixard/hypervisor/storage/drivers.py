@@ -27,8 +27,10 @@ from blixard.model.pool_drivers import PoolDriver
 class StorageDrivers:
     """The drivers of one backend. Implements `DriverTable`."""
 
-    def __init__(self, libvirt_version: VersionLookup | None = None) -> None:
-        self.directory = DirectoryDriver()
+    def __init__(
+        self, libvirt_version: VersionLookup | None = None, directory: DirectoryDriver | None = None
+    ) -> None:
+        self.directory = directory or DirectoryDriver()
         self.rbd = RbdDriver(libvirt_version)
         self._network_drivers: dict[PoolDriver, NetworkStorageDriver] = {PoolDriver.RBD: self.rbd}
         self._drivers: dict[PoolDriver, StorageDriver] = {

@@ -111,6 +111,9 @@ class RbdDriver:
     async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
         return await rbd_fencing.list_clients(self.image(path))
 
+    async def mirror_clients(self, path: str) -> set[str]:
+        return await rbd_fencing.list_mirror_clients(self.image(path))
+
     async def fence(
         self,
         paths: Collection[str],
@@ -136,6 +139,9 @@ class RbdDriver:
 
     async def last_size(self, path: str, run: BlockingRunner) -> int | None:
         return self._sizes.get(path) or await self.size(path)
+
+    async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
+        return await self.size(path), ""  # The parent of a clone is in the pool.
 
     async def used_bytes(self, path: str) -> int:
         return await self.image(path).used_bytes()

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Collection, Sequence
 
-from blixard.hypervisor.ceph import blocklist
+from blixard.hypervisor.ceph import blocklist, commands
+from blixard.hypervisor.ceph.commands import CephError
 from blixard.hypervisor.contract.storage import DiskClient
 from blixard.hypervisor.storage.rbd_images import RbdImage
 
@@ -17,6 +19,16 @@ async def list_clients(image: RbdImage) -> set[DiskClient]:
     """Implement `StorageDriver.clients`. A client's ID is ``HOST:PORT/NONCE``."""
     addresses = await blocklist.list_watchers(image.connection, image.name.spec)
     return {DiskClient(address, address.rpartition(":")[0].strip("[]")) for address in addresses}
+
+
+async def list_mirror_clients(image: RbdImage) -> set[str]:
+    """Implement `NetworkStorageDriver.mirror_clients`. Each rbd-mirror watches this object."""
+    arguments = (f"--pool={image.name.ceph_pool}", "listwatchers", "rbd_mirroring")
+    try:
+        output = await commands.run(image.connection, "rados", *arguments)
+    except CephError:  # A pool that is not mirrored lacks the object.
+        return set()
+    return set(re.findall(r"watcher=(\S+)", output.decode()))
 
 
 async def fence(

@@ -13,9 +13,12 @@ class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     The disk's node then creates a blank disk. A volume gets `new_uuid`, so that no backup or
     replica takes the new data for a continuation of the old. If `backup` is set, the node has
     already restored the volume's new file from that backup.
+
+    If `pool` is set, an orphaned disk in that shared pool takes the place of the lost disk.
     """
 
     uuid: str
     volume: str = ""
     new_uuid: str = ""
     backup: str = ""
+    pool: str = ""

@@ -39,6 +39,9 @@ class NodeObservations(Value, frozen=True):
     :param paths: the node's paths to the voters.
     :param hosted_relays: the URLs of the relays that run on the node's own host.
     :param damaged_backups: the number of damaged backups in each store that has any.
+    :param misplaced_domains: the UUIDs of other nodes' VMs that have a domain on this node.
+    :param misplaced_guests: those of the `misplaced_domains` that are running.
+    :param orphaned_disks: ``POOL/UUID`` of each disk without a record in a shared pool.
     :param backup_key_errors: why the node's key does not open a backup store, by store.
     """
 
@@ -53,6 +56,9 @@ class NodeObservations(Value, frozen=True):
     damaged_backups: dict[str, int] = {}
     backup_key_errors: dict[str, str] = {}
     state_digests: tuple[StateDigest, ...] = ()
+    misplaced_domains: tuple[str, ...] = ()
+    misplaced_guests: tuple[str, ...] = ()
+    orphaned_disks: tuple[str, ...] = ()
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

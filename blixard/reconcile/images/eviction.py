@@ -22,7 +22,12 @@ from blixard.reconcile.images.plan import (
     records_by_sha256,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import drop_blocker, is_used_on
+from blixard.state.images.replicas import (
+    SHARED_BASE_REPLICAS,
+    drop_blocker,
+    is_used_on,
+    shared_disk_bases,
+)
 from blixard.state.images.sources import source_nodes
 
 HIGH_WATERMARK_PERCENT = 95
@@ -105,6 +110,8 @@ def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: froze
     # all VMs of the node in order to name a VM in its message.
     if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
+    if len(replica_nodes) == SHARED_BASE_REPLICAS and sha256 in shared_disk_bases(state):
+        return False  # also in a cluster whose feature level lacks this rule of `drop_blocker`
     return not drop_blocker(state, sha256, node, replica_nodes)
 
 

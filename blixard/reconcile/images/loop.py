@@ -277,6 +277,8 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         # A VM on shared storage may fail over to this node once automatic failover is active for
         # the VM (the VM is "armed"). This node then needs the VM's image.
         state.armed_by_node if state.pools else None,
+        # The base image of a new VM in a shared pool needs a second replica.
+        state.vms_by_node if state.pools else None,
         state.pools,
         state.level,
         state.restore_pause,

@@ -22,13 +22,17 @@ from blixard.model.replicated.records import (
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import (
+    SHARED_BASE_REPLICAS,
     desired_replica_count,
     image_users_on,
     is_used_on,
     matching_selector,
+    shared_disk_bases,
 )
 from blixard.state.images.sources import source_nodes
+from blixard.state.liveness import unreachable_since
 from blixard.state.pools.failover import vms_covered_by
+from blixard.state.vm.lost_disks import needs_base_image
 
 ZONE, REGION = "zone", "region"
 """The node labels that identify failure domains."""
@@ -74,6 +78,7 @@ def wanted_images(
     replicated_vms = (state.vms[uuid] for uuid in sorted(state.replicas_by_node.get(node, ())))
     needed_by_replicas = {sha256: vm for vm in replicated_vms for _, sha256 in vm.images}
     for_failover = {sha256: vm for vm in vms_covered_by(state, node) for _, sha256 in vm.images}
+    shared_bases = shared_disk_bases(state)
     wanted = []
     for sha256, records in records_by_sha256(state).items():
         complete = source_nodes(records)
@@ -98,6 +103,8 @@ def wanted_images(
                 Priority.REPLICA,
                 f"the replica of {describe_vm(state, needed_by_replicas[sha256])} needs the image",
             )
+        if reason is None and sha256 in shared_bases and _should_hold_base(state, records, node):
+            reason = Priority.REPLICA, "a disk in a shared pool is based on the image"
         reason = reason or explicit_demand(records, node_record)
         reason = reason or _replica_demand(state, records, node_record, waited.get(sha256, 0))
         if reason is None and sha256 in predicted:
@@ -180,6 +187,22 @@ def other_fetching_nodes(state: ClusterState, records: list[ImageRecord], node: 
     )
     fetching -= source_nodes(records) | {node}
     return sorted(fetching, key=lambda peer: (_distance(state, node, peer), peer))
+
+
+def _should_hold_base(state: ClusterState, records: list[ImageRecord], node: str) -> bool:
+    """Return whether a node should fetch the base image of a disk in a shared pool.
+
+    A VM in an RBD pool starts without its image, but a move out of that pool needs the image.
+    """
+    sha256 = records[0].sha256
+    if any(
+        vm.image_sha256 == sha256 and not needs_base_image(state, vm) for vm in state.vms_on(node)
+    ):
+        return True
+    if len(source_nodes(records)) >= SHARED_BASE_REPLICAS:
+        return False
+    candidates = _candidates_by_spread(state, records)
+    return node == next((name for name in candidates if not unreachable_since(state, name)), "")
 
 
 def _replica_demand(

@@ -140,6 +140,15 @@ class PoolAccess:
         run = partial(self.examine, pool, f"clients {path}")
         return await self.drivers.of_pool(pool.spec).clients(path, run)
 
+    async def users(self, pool: PoolRecord, path: str) -> set[DiskClient]:
+        """Return a disk's clients, except fenced clients and mirroring daemons."""
+        run = partial(self.examine, pool, f"clients {path}")
+        clients = await self.drivers.of_pool(pool.spec).clients(path, run)
+        if not clients or pool.spec.capabilities.files:
+            return clients
+        harmless = await self.drivers.of_network_pool(pool.spec).mirror_clients(path)
+        return {client for client in clients if client.id not in harmless | self.fenced_clients}
+
     async def read_mount(self, pool: PoolRecord, path: Path) -> PoolMount:
         """Return the mount that holds a directory of the pool. Raises like `call`."""
         mount = await self.examine(pool, f"mount {path}", partial(read_mount, path))

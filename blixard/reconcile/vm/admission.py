@@ -10,7 +10,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import check_before_start
-from blixard.reconcile.vm.disk_locks import require_released
+from blixard.reconcile.vm.disk_locks import ForeignClientCheck, require_released
 from blixard.reconcile.vm.image_wait import ImageWaiter
 from blixard.reconcile.vm.lost_disks import DiskPresence
 from blixard.reconcile.vm.permits import STEPS_NEEDING_PERMIT, require_permit
@@ -41,6 +41,7 @@ class Admission:
         self._ports = ports
         self._images = images
         self.disks = DiskPresence(ports)
+        self._foreign_clients = ForeignClientCheck(ports)
         self.is_streamed = False
 
     async def prepare(self, step: Step, record: VmRecord, observed: Observation | None) -> bool:
@@ -91,6 +92,8 @@ class Admission:
         if step in _STEPS_OPENING_DISKS:
             is_guest_off = observed is None or is_off(observed)
             await prepare_new_clients(self._ports, self._uuid, is_guest_off=is_guest_off)
+            if is_guest_off and step in {Step.START, Step.REVERT}:
+                await self._foreign_clients.require_none(record)
         if step in STEPS_NEEDING_PERMIT:
             await self._ports.fencing.admit(self._uuid)
             require_permit(self._ports, self._uuid)

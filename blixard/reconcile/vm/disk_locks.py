@@ -9,19 +9,21 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
-from functools import partial
-from pathlib import Path
+from urllib.parse import urlsplit
 
-from blixard.hypervisor.host import locks
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.host.addresses import own_addresses
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power
+from blixard.model.vm import Power, VmState
 from blixard.reconcile.ceph_fencing import fence_previous_node
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.scheduler.ha.timings import HaTimings
+from blixard.state.cluster import ClusterState
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import disks_of
 from blixard.state.pools.locks import (
+    client_wait_message,
     is_wait_message,
     lock_wait_message,
     reset_wait_message,
@@ -29,6 +31,52 @@ from blixard.state.pools.locks import (
 )
 
 RETRY_SECONDS = 2.0
+DEAD_CLIENT_SECONDS = 45.0
+"""Ceph lists a client for 30 s after its death. A client that stays longer than this is alive."""
+
+
+class ForeignClientCheck:
+    """Refuses to start one VM while another host has one of its RBD images open.
+
+    QEMU's file locks do the same in a directory. Ceph would instead pass the image's lock back and
+    forth, and let both guests write.
+    """
+
+    def __init__(self, ports: ReconcilePorts) -> None:
+        self._ports = ports
+        self._request = -1
+        self._refuse_at = 0.0
+
+    async def require_none(self, vm: VmRecord) -> None:
+        """Check the disks of a VM whose guest is off.
+
+        :raises BlixardError: UNAVAILABLE while the client may be dead, then FAILED_PRECONDITION.
+        """
+        # An automatic failover has just fenced the writers, and no other client may hold it up.
+        if vm.current_attempt and vm.report.state is VmState.CREATING:
+            return
+        if not (use := await self._describe_use(vm)):
+            return
+        if self._request != vm.power_generation:
+            self._request = vm.power_generation
+            self._refuse_at = time.monotonic() + DEAD_CLIENT_SECONDS
+        if time.monotonic() < self._refuse_at:
+            raise _wait_error(client_wait_message(use))
+        message = (
+            f"{use}, and a second writer would corrupt the disk: shut down the guest or end the "
+            "program on that host, and then try again"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOCKED)
+
+    async def _describe_use(self, vm: VmRecord) -> str:
+        state = self._ports.state()
+        for disk in blocklisted_disks(state, vm):
+            pool, path = state.pools[disk.location.pool], str(self._ports.pools.paths.disk(disk))
+            hosts = {client.host for client in await self._ports.pools.users(pool, path)}
+            if hosts and (others := hosts - await in_thread(own_addresses)):
+                names = " and ".join(_describe_host(state, host) for host in sorted(others))
+                return f"{disk.description} is open on {names}"
+        return ""
 
 
 async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -52,10 +100,9 @@ async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
         raise _wait_error(message)
     for pool in (pool for pool in pools if pool.spec.capabilities.files):
         in_pool = (disk for disk in disks if disk.location.pool == pool.spec.name)
-        look = partial(_is_written, [ports.pools.paths.disk(disk) for disk in in_pool])
         # The pool has just passed its probe, so a call that hangs is waiting for the other host.
         with suppress(BlixardError):
-            if not await ports.pools.examine(pool, f"locks {vm.uuid}", look):
+            if not any([await ports.pools.clients(disk) for disk in in_pool]):
                 continue
         raise _wait_error(lock_wait_message(ports.pools.last_mount(pool)))
 
@@ -70,11 +117,11 @@ def as_lock_wait(ports: ReconcilePorts, vm: VmRecord, error: BlixardError) -> Bl
     return _wait_error(lock_wait_message(ports.pools.last_mount(pools[0])))
 
 
-def _is_written(disks: list[Path]) -> bool:
-    try:
-        return locks.is_locked(disks, locks.QEMU_WRITE_LOCK)
-    except OSError:
-        return False  # The next step reports the error, and QEMU checks the locks again.
+def _describe_host(state: ClusterState, address: str) -> str:
+    for member in state.members.values():
+        if urlsplit(f"//{member.address}").hostname == address:
+            return f"node {member.name} ({address})"
+    return f"host {address}"
 
 
 def _wait_error(message: str) -> BlixardError:

@@ -14,9 +14,11 @@ from blixard.images.remote.fetch import Downloader
 from blixard.model.requests import TransportStatusReply
 from blixard.observability.diagnostics import Diagnostics
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
+from blixard.reconcile.host.stray_loop import StrayLoop
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.pending_changes import PendingChanges
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
@@ -122,6 +124,8 @@ class GuestPorts:
     starts_without_quorum: NoQuorumStarter
     vm_locks: VmLocks
     pending_changes: PendingChanges
+    strays: StrayLoop
+    pools: PoolAccess
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off, once the control loop has finished its current step for the VM.

@@ -16,17 +16,19 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError
 from blixard.model.foreign import ForeignDomain
 from blixard.services.base.node_context import NodeContext
+from blixard.state.pools.orphans import is_misplaced
 
 VOLUME_PREFIX = "volume-"
 """ListForeignDomains also lists orphaned volumes. Each is named this prefix plus its UUID."""
 
 
 def orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:
-    """Return a predicate for domains in this node's data directory that have no VM record."""
-    recorded, root = node_ctx.state_machine.state.vms, node_ctx.files.vms
+    """Return a predicate for domains in this node's data directory that are none of its VMs."""
+    state, root = node_ctx.state_machine.state, node_ctx.files.vms
 
     def is_orphan(uuid: str, directory: str) -> bool:
-        return uuid not in recorded and Path(directory).parent == root
+        is_unexpected = uuid not in state.vms or is_misplaced(state, uuid, node_ctx.node)
+        return is_unexpected and Path(directory).parent == root
 
     return is_orphan
 

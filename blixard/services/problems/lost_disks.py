@@ -10,6 +10,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.services.problems import vm_remedies
 from blixard.services.problems.facts import Facts
+from blixard.services.problems.strays import survivor_advice
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
 from blixard.state.replication.recovery_points import recorded_points
@@ -46,6 +47,8 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
     """Return how to replace a VM's lost disks. A restore spares the disks that have survived."""
     if unreachable_since(facts.state, vm.node):
         return vm_remedies.for_lost_host(facts, vm)
+    if advice := survivor_advice(facts, vm):
+        return facts.privileged(advice)
     best = best_point(recorded_points(facts.state, vm, facts.now_ms))
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)

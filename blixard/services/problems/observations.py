@@ -8,10 +8,10 @@ from contextlib import suppress
 from functools import partial
 from urllib.parse import urlsplit
 
-import ifaddr
 from msgspec.structs import replace
 
 from blixard.aiokit.abandonable import run_abandonable
+from blixard.hypervisor.host.addresses import own_addresses
 from blixard.model.errors import BlixardError
 from blixard.model.requests import NodeObservations, TransportStatusReply, Usage
 from blixard.model.transport import CircuitState, PathKind, PeerPath, TransportKind
@@ -62,6 +62,16 @@ class Observer:
                 if health.damaged_backups
             },
         )
+        with suppress(BlixardError):  # a node without a hypervisor has no domains
+            strays = node_ctx.guest_ports().strays
+            observations = replace(
+                observations,
+                misplaced_domains=tuple(strays.misplaced),
+                misplaced_guests=tuple(uuid for uuid, is_on in strays.misplaced.items() if is_on),
+                orphaned_disks=tuple(
+                    f"{pool}/{uuid}" for pool, uuids in strays.orphans.items() for uuid in uuids
+                ),
+            )
         try:
             reply = certificate_reply(node_ctx.cluster_ports.certificates.current)
         except BlixardError:  # a node without listeners has no certificate
@@ -102,11 +112,7 @@ def _with_tcp_failure(path: PeerPath, transport: TransportStatusReply) -> PeerPa
 
 def _relays_on_this_host(urls: frozenset[str], advertised_address: str) -> tuple[str, ...]:
     """Return the URLs that resolve to an interface or to the advertised address. Blocking."""
-    own = _resolve(f"//{advertised_address}") | {
-        ip.ip if isinstance(ip.ip, str) else ip.ip[0]
-        for adapter in ifaddr.get_adapters()
-        for ip in adapter.ips
-    }
+    own = _resolve(f"//{advertised_address}") | own_addresses()
     return tuple(url for url in sorted(urls) if own & _resolve(url))
 
 

@@ -28,6 +28,7 @@ from blixard.services.problems import (
     quorum,
     restore_pause,
     storage,
+    strays,
     vms,
 )
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
@@ -61,6 +62,8 @@ _STATE_RULES: tuple[_Rule, ...] = (
     vms.ha_disarmed,
     vms.all_vms,
     lost_disks.lost_volumes,
+    strays.misplaced_guests,
+    strays.orphaned_disks,
     operations.waiting_migrations,
     operations.recent_failures,
     notifications.failing_targets,

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.image import Placing
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
@@ -25,6 +26,8 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.failover import vms_covered_by
 
 RuleResult = tuple[ClusterState, str]
+
+SHARED_BASE_REPLICAS = 2
 
 
 def matching_selector(selectors: Iterable[str], node: NodeRecord) -> str:
@@ -48,6 +51,14 @@ def desired_replica_count(state: ClusterState, records: Iterable[ImageRecord]) -
     return max(
         (image.placed.replicas or state.image_rules.replicas for image in records), default=0
     )
+
+
+def shared_disk_bases(state: ClusterState) -> set[str]:
+    """Return the base images of the root disks in shared pools, which must outlive any one host."""
+    if not any(pool.spec.shared for pool in state.pools.values()):
+        return set()
+    vms = chain(state.vms.values(), state.retained_vms())
+    return {vm.image_sha256 for vm in vms if vm.image and vm.location.is_shared}
 
 
 def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
@@ -162,6 +173,9 @@ def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterabl
         if replica_node not in state.nodes or state.nodes[replica_node].shares_images
     }
     wanted = max(1, desired_replica_count(state, records))
+    is_scarce = len(other_replicas) < SHARED_BASE_REPLICAS and state.level >= LOST_DISKS_LEVEL
+    if is_scarce and sha256 in shared_disk_bases(state):
+        wanted = max(wanted, SHARED_BASE_REPLICAS)
     if len(other_replicas) < wanted:
         others = ", ".join(sorted(other_replicas)) or "none"
         return (

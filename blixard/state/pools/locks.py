@@ -26,13 +26,18 @@ def is_waiting_for_lock(vm: VmRecord) -> bool:
 
 
 def is_wait_message(message: str) -> bool:
-    """Return whether `lock_wait_message` or `reset_wait_message` has produced a message."""
+    """Return whether a message is one of the wait messages of this module."""
     return message.startswith(_WAITING)
 
 
 def lock_wait_message(mount: PoolMount) -> str:
     """Return the status of a VM whose disk is locked."""
     return f"{_WAITING}, which another host or process has locked: {describe_lock_expiry(mount)}"
+
+
+def client_wait_message(use: str) -> str:
+    """Return the status of a VM whose disk another host has open, as `use` describes."""
+    return f"{_WAITING}: {use}"
 
 
 def lock_expiry_seconds(mount: PoolMount) -> int:

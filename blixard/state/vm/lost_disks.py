@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.disk_damage import MISSING
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
@@ -20,6 +21,7 @@ from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
+from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, generation_id, permits
 from blixard.state.vm.disk_damage import describe_damage, known_damage
@@ -109,12 +111,11 @@ def replace_lost_disk(
     vm = permits.require_vm(state, body.uuid)
     if "" not in lost_disks(vm):
         raise Refused(Code.FAILED_PRECONDITION, f"the root disk of VM {vm.name} is not lost")
-    new = replace(
-        _without_loss(state, vm, ""),
-        root_disk_created=False,
-        snapshots=UNSET,
-        snapshot_scopes=UNSET,
-    )
+    new = _without_loss(state, vm, "")
+    new = replace(new, root_disk_created=bool(body.pool), snapshots=UNSET, snapshot_scopes=UNSET)
+    if body.pool:
+        location = _adopted_location(state, root_disk(vm), vm, body.pool)
+        new = replace(new, spec=replace(vm.spec, pool=body.pool), root_location=location)
     return vm_table.put(state, new), vm.uuid
 
 
@@ -123,6 +124,8 @@ def _replace_volume(state: ClusterState, body: ReplaceLostDisk) -> ClusterState:
     old, vm = state.volumes.get(name), state.vm_by_volume(name)
     if old is None or old.uuid != body.uuid or old.deleting or not is_volume_lost(old, vm):
         raise Refused(Code.FAILED_PRECONDITION, f"volume {name} is not lost", field="volume")
+    if any(other.uuid == body.new_uuid and other.name != name for other in state.volumes.values()):
+        raise Refused(Code.CONFLICT, f"UUID {body.new_uuid} is taken")
     if vm is not None:
         why = f"the snapshot's part in volume {name} was lost"
         snapshots = tuple(
@@ -136,9 +139,25 @@ def _replace_volume(state: ClusterState, body: ReplaceLostDisk) -> ClusterState:
             state, replace(_without_loss(state, vm, name), snapshots=snapshots or UNSET)
         )
     new = replace(old, uuid=body.new_uuid, revision=old.revision + 1, report=VolumeReport())
+    if body.pool:
+        location = _adopted_location(state, volume_disk(old), vm, body.pool)
+        new = as_created(replace(new, pool=body.pool, file_location=location))
     return replace(
         state, volumes=state.volumes.insert(name, as_created(new) if body.backup else new)
     )
+
+
+def _adopted_location(
+    state: ClusterState, lost: StoredDisk, vm: VmRecord | None, pool: str
+) -> DiskLocation:
+    if reason := access_blocker(state, [pool], lost.node):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="pool")
+    if not state.pools[pool].spec.admits(lost.tenant):
+        raise Refused(Code.FAILED_PRECONDITION, f"tenant {lost.tenant} may not use pool {pool}")
+    if vm is not None and vm.spec.protect.copies:
+        message = f"a VM with replicas cannot use the shared pool {pool}: set protect.copies to 0"
+        raise Refused(Code.FAILED_PRECONDITION, message)
+    return DiskLocation(pool=pool, is_shared=True, turn=lost.location.turn + 1)
 
 
 def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
@@ -181,4 +200,6 @@ def audit_fields(
     before: ClusterState, command: c.Command, body: ReplaceLostDisk
 ) -> tuple[str, ...]:
     """Return the audit fields: what replaces the lost disk."""
+    if body.pool:
+        return ("adopted", f"pool={body.pool}")
     return (f"backup={body.backup}" if body.backup else "blank_disk",)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LiveChange
+from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.cluster import ClusterState
@@ -26,6 +27,11 @@ RuleResult = tuple[ClusterState, str]
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> RuleResult:
     """Create a volume. Its name must be free and its node must exist."""
+    # Two concurrent adoptions of one disk would otherwise give the disk two records.
+    if command.level >= LOST_DISKS_LEVEL and body.volume.location.is_shared:
+        others = (other for other in state.volumes.values() if other.name != body.volume.name)
+        if any(other.uuid == body.volume.uuid for other in others):
+            raise Refused(Code.CONFLICT, f"UUID {body.volume.uuid} is taken")
     return _insert(state, body.volume, "name"), body.volume.name
 
 

@@ -198,6 +198,10 @@ export const STORAGE_MAPPINGS = {
   "VolumeService/ApplyVolume": applyVolume,
 
   "PoolService/SetPool": setPool,
+  "PoolService/AdoptDisk": ({ pool, uuid, spec: { secure_boot, ...spec } }) => ({
+    task: task("Adopt", spec.name, "orphaned_disk", { pool, uuid, ...nonEmpty({ ...spec, secure_boot }) }),
+    commands: [command("pool adopt", [pool, uuid], nonEmpty({ ...spec, "secure-boot": secure_boot }))],
+  }),
   "PoolService/DeletePool": ({ name }) => ({
     task: task("Delete the pool", name, "pool", { name, state: "absent" }),
     commands: [command("pool delete", [name], { yes: true })],

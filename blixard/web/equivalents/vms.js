@@ -96,6 +96,10 @@ export const VM_MAPPINGS = {
   "VmService/ResumeVm": power("Resume", "started"),
   "VmService/DeleteVm": deleteVm,
 
+  "VmService/RecreateVmDisk": ({ name, volume }) => ({
+    task: task("Recreate a lost disk of", name, "vm_recreate_disk", { name, ...nonEmpty({ volume }) }),
+    commands: [command("vm recreate-disk", [name], nonEmpty({ volume, yes: true }))],
+  }),
   "VmService/UndeleteVm": ({ name, uuid, new_name, without_nics }) => ({
     task: task("Undelete", name, "deleted_vm", {
       name,
@@ -126,8 +130,18 @@ export const VM_MAPPINGS = {
   },
 
   "VmService/RecoverVm": ({ name, from_node, node, old_disk, host_is_off, force }) => ({
-    task: task("Fail over", name, "vm_recover", { name, from_node, ...nonEmpty({ node, old_disk, host_is_off, force }) }),
-    commands: [bulkCommand("vm recover", name, nonEmpty({ from: from_node, node, "old-disk": old_disk, "host-is-off": host_is_off, force }))],
+    task: task("Fail over", name, "vm_recover", {
+      name,
+      from_node,
+      ...nonEmpty({ node, old_disk, host_is_off, force }),
+    }),
+    commands: [
+      bulkCommand(
+        "vm recover",
+        name,
+        nonEmpty({ from: from_node, node, "old-disk": old_disk, "host-is-off": host_is_off, force }),
+      ),
+    ],
   }),
 
   "VmService/CreateVmSnapshot": ({ name, snapshot, description, disk_only }) => ({

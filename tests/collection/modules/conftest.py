@@ -75,6 +75,8 @@ _MODULES: dict[str, Task] = {
     "deleted_vm": _deleted_vms.ensure,
     "recovery_point_info": lambda client, params, _check: _recovery_points.info(client, params),
     "vm_recreate_disk": _lost_disks.recreate,
+    "orphaned_disk_info": lambda client, params, _check: _lost_disks.orphans(client, params),
+    "orphaned_disk": _lost_disks.adopt,
     "deleted_vm_info": lambda client, params, _check: _deleted_vms.info(client, params),
     "domain_info": lambda client, params, _check: _vm_import.list_domains(client, params),
     "ha": _ha.ensure,

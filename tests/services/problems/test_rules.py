@@ -106,6 +106,11 @@ def lose_root_disk(world: World) -> None:
     world.change_vm(disk_damage=(DiskDamageRecord("", MISSING),))
 
 
+def misplace_guest(world: World) -> None:
+    uuids = (world.vm().uuid,)
+    observe("n2", misplaced_domains=uuids, misplaced_guests=uuids)(world)
+
+
 def lose_image(world: World) -> None:
     world.put("images", "tiny:1", replace(world.state.images["tiny:1"], holders=("n3",)))
     world.lose("n3")
@@ -241,6 +246,11 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_disk_lost", "vm/web", "restore web --replace'", [lose_root_disk, NO_REPLICA]),
     ("vm_disk_lost", "vm/web", "--keep-volumes",
      [lose_root_disk, NO_REPLICA, add_unreplicated_volume]),
+    ("vm_disk_lost", "vm/web", "n2 has a domain", [lose_root_disk, misplace_guest]),
+    ("guest_on_wrong_node", "vm/web", "vm start web", [on_pool, misplace_guest]),
+    ("guest_on_wrong_node", "vm/web", "may be the newest", [misplace_guest]),
+    ("orphaned_disks", "pool/nas", "orphans nas",
+     [on_pool, observe("n2", orphaned_disks=("nas/1a",))]),
     ("volume_lost", "volume/data", "volume delete data",
      [put("volumes", "data", VolumeRecord("data", "d", "n1", 1, report=VolumeReport(lost=True)))]),
     ("vm_image_unavailable", "vm/web", "bring back n3",

@@ -168,7 +168,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
     *("ClusterService/SetRestorePause", "ClusterService/DeclareLost"),
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
-    "VmService/RecreateVmDisk",
+    *("VmService/RecreateVmDisk", "PoolService/AdoptDisk"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),

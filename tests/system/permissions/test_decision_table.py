@@ -163,6 +163,7 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
+    "AdoptDiskRequest": {"pool": "nas"},
     "SetPoolRequest": {"spec": PoolSpec(name="fast", path="/nonexistent/fast")},
     "CheckCephPoolRequest": {
         "spec": PoolSpec(

@@ -9,9 +9,11 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
-from blixard.model.vm import VmSpec
+from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
+from tests.support.storage.orphans import add_orphaned_volume
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
 from tests.web.equivalents.case import Case, Rounds, scenario
@@ -201,4 +203,33 @@ def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
         case("volume.create", "new", "Create volume", new, {"seen_mib": 512, "tenant": "acme"}),
         case("volume.resize", "grown", grow, {"size_mib": "2"}, {"seen_mib": 2048}),
         case("volume.delete", "deleted", delete, {"confirmation": "deleted"}, None),
+    ]
+
+
+@scenario("vm.recreate-disk pool.adopt")
+def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
+    client, common = cluster.client, directory.parent
+    spec = PoolSpec(name="nas", path=str(common), shared=True, plain_directory=True, nodes=("n1",))
+    client.set_pool(spec)
+    wait_until(lambda: not client.pool("nas").nodes[0].problem, "the pool works")
+    add_image(cluster, directory, "base")
+    client.create_vm(VmSpec(name="db", image="base", disks=(DiskSpec("data", 8),)), on_node="n1")
+    client.wait_vm("db", [WaitCondition.DEFINED])
+    wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
+    path = Layout(cluster.daemons["n1"].data_dir).volume(client.volume("data").uuid)
+    add_orphaned_volume(common, path)
+    path.unlink()
+    client.start_vm("db")
+    wait_until(lambda: client.vm("db").status.state.value == "failed", "the start has failed")
+    recreated = {"volume/data": {"lost": False}, "vm/db": {"state": "stopped"}}
+    adopted = {"volume/found": {"pool": "nas", "size_mib": 8}}
+    yield [
+        Case("vm.recreate-disk", "/vms/db", ["Recreate disk"], {"confirmation": "db"}, recreated),
+        Case(
+            "pool.adopt",
+            "/pools",
+            [("Actions for nas", "Orphaned disks")],
+            {"spec.name": "found"},
+            adopted,
+        ),
     ]

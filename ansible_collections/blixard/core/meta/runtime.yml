@@ -31,6 +31,8 @@ action_groups:
     - blixard_offsite_copy
     - blixard_operation
     - blixard_operation_info
+    - blixard_orphaned_disk
+    - blixard_orphaned_disk_info
     - blixard_operation_wait
     - blixard_policy
     - blixard_policy_info
@@ -120,6 +122,10 @@ plugin_routing:
       redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
+    orphaned_disk:
+      redirect: blixard.core.blixard_orphaned_disk
+    orphaned_disk_info:
+      redirect: blixard.core.blixard_orphaned_disk_info
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:
@@ -235,6 +241,10 @@ plugin_routing:
       redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
+    orphaned_disk:
+      redirect: blixard.core.blixard_orphaned_disk
+    orphaned_disk_info:
+      redirect: blixard.core.blixard_orphaned_disk_info
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:

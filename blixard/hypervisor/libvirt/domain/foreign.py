@@ -107,6 +107,8 @@ def _inspect_domain(domain: Any, owner: str, is_orphaned: OrphanPredicate) -> Fo
     disks = libvirt_domain.hard_disks(root)
     paths = tuple(map(_disk_path, disks))
     owner_problem = "" if mark is None or orphaned else "it belongs to another Blixard node"
+    if orphaned and root.find("devices/disk[@type='network']/source[@protocol!='nbd']") is not None:
+        owner_problem = "it has disks in a shared pool: see 'blixard pool orphans POOL'"
     return ForeignDomain(
         name=domain.name(),
         uuid=domain.UUIDString(),

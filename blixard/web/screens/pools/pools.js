@@ -5,6 +5,7 @@ import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
+import { ADOPT, AdoptDialog } from "./orphans.js";
 
 /** @typedef {Schema<"Pool">} Pool */
 
@@ -57,6 +58,12 @@ const COLUMNS = [
           icon: "edit",
           needs: SET,
           onSelect: () => openDialog(PoolDialog, { base: { spec, revision } }),
+        },
+        spec.shared && {
+          label: "Orphaned disks",
+          icon: "restore",
+          needs: ADOPT,
+          onSelect: () => openDialog(AdoptDialog, { pool: spec.name ?? "" }),
         },
         {
           label: "Delete",

@@ -4,6 +4,7 @@ import { href } from "../../app/router.js";
 import { openDialog } from "../../components/index.js";
 import { snapshot } from "../../store/cluster.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
+import { RecreateDiskDialog } from "./lost-disks.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
 
 /** @import { MenuAction } from "../../components/menu.js" */
@@ -50,6 +51,8 @@ export function actionsOf(vm) {
     edit: links("Edit", "edit", "VmService/UpdateVm", href("edit-vm", name)),
     migrate: opens("Migrate", "migrate", "VmService/MigrateVm", MigrateDialog),
     failover: canFailOver(vm) && opens("Fail over", "replica", "VmService/RecoverVm", FailoverDialog),
+    restore: links("Restore a backup", "restore", "VmService/RestoreVm", href("vms", name, "backups")),
+    recreate: opens("Recreate disk", "volume", "VmService/RecreateVmDisk", RecreateDiskDialog, true),
     clone: opens("Clone", "copy", "VmService/CloneVm", CloneDialog),
     rename: opens("Rename", "label", "VmService/RenameVm", RenameDialog),
     delete: opens("Delete", "delete", "VmService/DeleteVm", DeleteDialog, true),

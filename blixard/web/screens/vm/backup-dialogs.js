@@ -105,13 +105,18 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
   const [node, setNode] = useState("");
   const [start, setStart] = useState(false);
   const [keepIdentity, setKeepIdentity] = useState(false);
+  const [keepVolumes, setKeepVolumes] = useState(false);
   const [dropLabels, setDropLabels] = useState(false);
   const [hostIsOff, setHostIsOff] = useState(false);
   const hosts = useHostOptions("Automatic");
   const replace = mode === "replace";
   const lostHost = replace && existing?.state === "unknown" ? existing.node : "";
   const target = replace
-    ? { replace, ...(lostHost && hostIsOff && { host_is_off: true, from_node: lostHost, node }) }
+    ? {
+        replace,
+        ...(keepVolumes && { keep_volumes: true }),
+        ...(lostHost && hostIsOff && { host_is_off: true, from_node: lostHost, node }),
+      }
     : {
         new_name: newName === name ? "" : newName,
         node,
@@ -146,6 +151,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
         ${(!replace || lostHost) && html`<${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />`}
       </div>
       <${PoolField} name="pool" automatic=${replace ? "Keep the current pools" : "As in the backup"} value=${pool} onChange=${setPool} />
+      ${replace && !lostHost && html`<${Checkbox} label="Leave the volumes as they are" name="keep_volumes" value=${keepVolumes} onChange=${setKeepVolumes} />`}
       ${!existing && html`<${Checkbox} label="Keep the original UUID and addresses" name="keep_identity" value=${keepIdentity} onChange=${setKeepIdentity} />`}
       ${
         lostHost &&
@@ -196,7 +202,7 @@ export function RestoreDiskDialog({ backup, onClose }) {
       dryRun
       plan=${restoreDiskPlan}
       run=${detached("VmService/RestoreVmDisk", request)}
-      summary="The disk becomes a new volume, and ${name} is not changed. ${CONTINUES}"
+      summary="The disk becomes a new volume, or replaces a lost volume of that name. ${CONTINUES}"
       success="Restored the volume ${volume}"
       onClose=${onClose}
     >

@@ -7,7 +7,7 @@ import { capitalize, count, dateTime, mib } from "../../lib/format.js";
  * @property {Tone} tone
  * @property {string} title
  * @property {string} text
- * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit")[]} [remedies] Names of actions.
+ * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore" | "recreate")[]} [remedies] Names of actions.
  */
 
 /**
@@ -149,6 +149,18 @@ function changesIn({ status }, states, finding) {
 }
 
 /**
+ * @param {Schema<"Vm">} vm
+ * @returns {Finding}
+ */
+function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes } }) {
+  if (!root_disk_lost && !lost_volumes.length) {
+    return { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] };
+  }
+  const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until the disk is replaced.");
+  return { tone: "danger", title: "A disk is lost", text, remedies: ["failover", "restore", "recreate"] };
+}
+
+/**
  * Returns the findings about a VM, the most important first.
  * @param {Schema<"Vm">} vm
  * @param {Schema<"Node"> | undefined} host Undefined for a user who cannot see hosts.
@@ -162,7 +174,7 @@ export function diagnose(vm, host, onSharedPool, events) {
   /** @type {(Finding | false | "" | null | undefined)[]} */
   const findings = [
     explainState(vm, host, onSharedPool, describeRequest(vm, events)),
-    disk_damage && { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] },
+    disk_damage && unusableDisk(vm),
     vm.reverting_to && { tone: "info", title: `The VM is being reverted to the snapshot ${vm.reverting_to}`, text: "" },
     changesIn(vm, ["failed"], { tone: "danger", title: "A saved change was not applied", remedies: ["edit"] }),
     changesIn(vm, ["applying", "waiting", "moving"], { tone: "info", title: "A change is pending" }),

@@ -44,6 +44,7 @@ KINDS: tuple[type[Step], ...] = (
     copies.BackUp,
     copies.Restore,
     copies.RestoreInPlace,
+    copies.LoseRootDisk,
     copies.Replicate,
     migrations.Migrate,
     migrations.CancelMigration,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 
 
@@ -19,13 +20,31 @@ def recreate(client: Client, params: dict, check_mode: bool) -> dict:
     subject = f"volume {volume}" if volume else f"the root disk of VM {name}"
     before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
     result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])
-    status = reply["vm"]["status"]
-    if status["root_disk_lost"] or status["lost_volumes"]:  # The node cannot define the VM yet.
-        return result
     return _with_defined_vm(client, params, result, check_mode)
 
 
+def orphans(client: Client, params: dict) -> dict:
+    """Return the orphaned disks of a pool."""
+    reply = client.call("PoolService/ListOrphanedDisks", {"name": params["pool"], "node": params["node"] or ""})
+    return dict(reply, changed=False, msg=format_count(len(reply["disks"]), "orphaned disk"))
+
+
+def adopt(client: Client, params: dict, check_mode: bool) -> dict:
+    """Adopt an orphaned disk unless it has been adopted, and return the task result."""
+    settings = ("name", "vcpus", "memory_mib", "firmware", "secure_boot", "tpm")
+    request = {option: params[option] or "" for option in ("pool", "uuid", "node", "tenant")}
+    request["spec"] = {option: params[option] for option in settings if params[option] is not None}
+    reply = client.call("PoolService/AdoptDisk", dict(request, dry_run=check_mode))
+    kind, after = "vm" if reply.get("vm") else "volume", {"pool": params["pool"], "uuid": params["uuid"]}
+    result = change_result(f"{kind} {params['name']}", None if reply["changed"] else after, after, check_mode)
+    result[kind] = reply[kind]
+    return _with_defined_vm(client, params, result, check_mode) if kind == "vm" else result
+
+
 def _with_defined_vm(client: Client, params: dict, result: dict, check_mode: bool) -> dict:
+    status = result["vm"]["status"]
+    if status["root_disk_lost"] or status["lost_volumes"]:  # The node cannot define the VM yet.
+        return result
     if check_mode or not (result["changed"] and params["wait"]):
         return result
     try:

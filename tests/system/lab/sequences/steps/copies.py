@@ -6,12 +6,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from random import Random
 
+import pytest
+
+from blixard.model.errors import BlixardError
 from blixard.model.standby import Protect
-from blixard.model.vm import Power, VmSpec
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.model.volume import MIB
-from tests.system.lab.sequences.cluster import Cluster
+from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
     RBD_POOL,
+    ROOT,
     SHARED_POOLS,
     VMS_MAX,
     Backup,
@@ -163,6 +167,30 @@ class RestoreInPlace(Step):
             for label, disk in backup.disks.items()
         }
         vm.is_replicated = backup.is_replicated and not vm.has_shared_disk
+
+
+@dataclass(frozen=True)
+class LoseRootDisk(RestoreInPlace):
+    """Delete the root disk of a stopped VM, fail to start the VM, and restore a backup."""
+
+    weight = 2.0
+
+    @classmethod
+    def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
+        if not model.vms[vm].has_shared_disk:
+            yield from super().candidates(model, vm, random)
+
+    def run(self, cluster: Cluster, model: Model) -> None:
+        cluster.wait_applied(model)
+        host, paths = cluster.files_of(self.vm, ROOT)
+        for path in paths.values():
+            host.path(path).unlink()
+        cluster.client.start_vm(self.vm)
+        with pytest.raises(BlixardError, match="is missing"):
+            cluster.client.wait_vm(
+                self.vm, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS
+            )
+        super().run(cluster, model)
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,102 @@
+"""After the restore of an older state, newer disks and guests are found, and are not lost."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.problem import Problem
+from blixard.state.images.replicas import drop_blocker
+from blixard.state.pools.orphans import is_misplaced
+from tests.collection.modules.conftest import result_of
+from tests.conftest import Daemons
+from tests.daemon.cluster.test_cluster import blixard
+from tests.daemon.replication.test_failover_and_restore import Pair, pair
+from tests.support.clusters.site import Site, run_cli
+from tests.support.programs.daemon import DaemonProcess
+from tests.support.remedies import advised_commands, find
+from tests.support.waiting import until, wait_until
+
+__all__ = ["pair"]
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+
+def problem(daemon: DaemonProcess, kind: str, subject: str) -> Problem | None:
+    with Client(daemon.endpoint) as client:
+        return find(client.problems().problems, kind, subject)
+
+
+def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_path: Path) -> None:
+    site = Site(daemons, tmp_path)
+    old = site.host("n1")
+    (tmp_path / "shared").mkdir()
+    create = "vm create {} --disk 8MiB --boot-order disk,network --no-start"
+    run_cli(old, f"pool create nas --path {tmp_path}/shared --shared --plain-directory")
+    run_cli(old, create.format("moved"))
+    site.save(old)
+    run_cli(old, create.format("newer") + " --pool nas --volume data,size=4MiB")
+    run_cli(old, "vm update moved --pool nas")
+    wait_until(lambda: not list(old.data_dir.rglob("root.qcow2")), "the disk has moved")
+    saved = {name: site.write(old, name, name) for name in ("vm/moved", "vm/newer", "volume/data")}
+    assert blixard(old, "pool", "orphans", "nas") == []
+    old.kill()
+    # The same data directory, because a disk in a pool refers to its base image by path.
+    for name in ("raft", "vms", "fake"):
+        shutil.rmtree(old.data_dir / name, ignore_errors=True)
+    assert site.run_restore(old).returncode == 0
+    old.start()
+
+    wait_until(lambda: problem(old, "orphaned_disks", "pool/nas"), "the orphans are found")
+    lost = wait_until(lambda: problem(old, "vm_disk_lost", "vm/moved"), "the loss is found")
+    assert lost is not None
+    (command,) = advised_commands(lost.remedy)
+    assert "only take its place" in run_cli(old, " ".join(command) + "2", fails=True)
+    run_cli(old, " ".join(command))
+    task = partial(result_of, endpoint=old.endpoint, pool="nas")
+    for disk in task("orphaned_disk_info")["disks"]:
+        name = "data" if disk["is_volume"] else "newer"
+        adopt = partial(task, "orphaned_disk", uuid=disk["uuid"], name=name)
+        assert [adopt(check=check)["changed"] for check in (True, False, False)] == [
+            True,
+            True,
+            False,
+        ]
+    assert {name: site.read(old, name) for name in saved} == saved
+    assert not problem(old, "orphaned_disks", "pool/nas")
+    assert not problem(old, "vm_disk_lost", "vm/moved")
+
+
+async def test_guest_on_the_wrong_node_is_reported(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.host.stray_loop.DOMAIN_SECONDS", 0.5)
+
+    async def reported() -> Problem | None:
+        return find((await pair.client.problems()).problems, "guest_on_wrong_node", "vm/web")
+
+    vm, domains = await pair.vm("web", "node2"), pair.root / "node2/data/fake"
+    shutil.copytree(domains, pair.root / "domains")
+    await pair.run("vm migrate web --to node1")
+    await pair.until(lambda state: is_misplaced(state, vm.uuid, "node2"))
+    assert not await reported()
+    await pair.stop_second()
+    shutil.copytree(pair.root / "domains", domains, dirs_exist_ok=True)
+    await pair.start_second()
+    await until(reported, "the guest is found")
+    assert "a guest of the VM runs on node2" in await pair.run("status", None)
+
+
+async def test_base_image_of_a_shared_disk_survives_its_host(pair: Pair) -> None:
+    (pair.root / "shared").mkdir()
+    await pair.run(f"pool create nas --path {pair.root}/shared --shared --plain-directory")
+    await pair.until(lambda state: len(state.pools["nas"].verified) == 2)
+    assert pair.first.state.images["tiny:1"].holders == ("node1",)
+    vm = await pair.vm("db", "node1", pool="nas")
+    await pair.until(lambda state: state.images["tiny:1"].sources == ("node1", "node2"))
+    assert "needs 2 complete replicas" in drop_blocker(
+        pair.first.state, vm.image_sha256, "node2", ["node1"]
+    )
