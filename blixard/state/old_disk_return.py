@@ -153,6 +153,8 @@ def transfer(
         verification=old_disk.origin.verification if old_disk.origin else UNSET,
     )
     report = replace(new.report, message=f"returning to old disk {old_disk.id}")
+    # The old disk supersedes any restored or blank disk that the former node had yet to install.
+    new = replace(new, restoring=UNSET, root_disk_created=UNSET)
     return vm_table.put(state, replace(new, recovery=recovery, report=report))
 
 

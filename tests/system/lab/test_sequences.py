@@ -60,6 +60,14 @@ def test_snapshots_and_replicas_combine_with_pools(cluster: Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_old_disks_and_state_restores_keep_all_data(cluster: Cluster) -> None:
+    steps = parse((Path(__file__).parent / "sequences/recoveries.txt").read_text())
+    assert run(cluster, steps).total() >= len(steps)
+
+
+@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.timeout(3 * 3600)
 def test_long_sequence_keeps_all_data(cluster: Cluster, pytestconfig: pytest.Config) -> None:
     given = pytestconfig.getoption("--seed")

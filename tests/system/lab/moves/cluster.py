@@ -50,11 +50,21 @@ class LabEnvironment:
         status = json.loads(self.first.run("blixard", "cluster", "status", "-o", "json"))
         if len(status["members"]) == 1:
             LabCluster(lab, NAMES, directory)
+        self._directory = directory
+        self._open_clients: list[Client] = []
+        self.sign_in()
+        if not any(image.name == IMAGE for image in self.client().images()):
+            sector = directory / "counting.img"
+            sector.write_bytes(boot_sector())
+            self.client().upload_image(sector, IMAGE, "1")
+
+    def sign_in(self) -> None:
+        """Create a token, and new clients that use it."""
         token = self.first.run(
             "blixard", "token", "create", "--quiet", "--role=admin",
             f"--name=moves-{random.randbytes(4).hex()}",
         ).strip()  # fmt: skip
-        ca = directory / "ca.pem"
+        ca = self._directory / "ca.pem"
         ca.write_bytes(self.first.path("/var/lib/blixard/ca.pem").read_bytes())
         addresses = {name: f"https://{host.address}:8001" for name, host in self.hosts.items()}
         access: dict[str, Any] = {"token": token, "ca_file": str(ca), "timeout": TIMEOUT_SECONDS}
@@ -69,16 +79,13 @@ class LabEnvironment:
             "BLIXARD_CA_FILE": str(ca),
         }
         """The environment variables that let programs on this machine call the cluster."""
-        if not any(image.name == IMAGE for image in self.client().images()):
-            sector = directory / "counting.img"
-            sector.write_bytes(boot_sector())
-            self.client().upload_image(sector, IMAGE, "1")
+        self._open_clients += (*self._clients.values(), self.cluster_client)
 
     def __enter__(self) -> LabEnvironment:
         return self
 
     def __exit__(self, *_exc: object) -> None:
-        for client in (*self._clients.values(), self.cluster_client):
+        for client in self._open_clients:
             client.close()
 
     @property

@@ -129,12 +129,13 @@ class Cluster:
         self.client = self.env.client(self.node_after(host.name))
 
     def repair(self) -> None:
-        """Start the hosts and uncordon the nodes that an earlier run has left off or cordoned."""
+        """Undo the power cuts, the cordons and the pause that an earlier run has left behind."""
         for host in self.hosts.values():
             _start_if_off(host)
         self.wait_healthy()
         for name in self.hosts:
             self.client.uncordon_node(name)
+        self.client.set_restore_pause(paused=False)
 
     def wait_operation(self, operation: Operation, *accepted: OperationState) -> None:
         """Wait until an operation has completed, or has ended in an `accepted` state."""

@@ -20,6 +20,7 @@ from tests.system.lab.sequences.steps import (
     lifecycle,
     migrations,
     snapshots,
+    state_restore,
     undo,
 )
 from tests.system.lab.sequences.steps.base import Step
@@ -53,7 +54,12 @@ KINDS: tuple[type[Step], ...] = (
     failures.CutPower,
     failures.FailOver,
 )
-LONG_KINDS: tuple[type[Step], ...] = (backup_operations.CancelBackup, backup_operations.Drill)
+LONG_KINDS: tuple[type[Step], ...] = (
+    backup_operations.CancelBackup,
+    backup_operations.Drill,
+    failures.ReturnToOldDisk,
+    state_restore.RestoreState,
+)
 """The kinds that the short sequence omits, because they take too long for CI."""
 _UNUSED_FACTOR = 30.0
 """Favors the kinds that have not succeeded yet, so that a short sequence has most kinds."""

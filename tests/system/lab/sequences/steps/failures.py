@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
 from blixard.model.vm import Power, WaitCondition
-from blixard.model.vm_recovery import OldDiskState
+from blixard.model.vm_recovery import OldDisk, OldDiskState
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_resolved
 from tests.system.lab.sequences.compare import check_all, file_difference
@@ -21,6 +22,7 @@ from tests.system.lab.sequences.model import (
 from tests.system.lab.sequences.steps.base import (
     Step,
 )
+from tests.system.lab.sequences.steps.disks import Write
 
 
 @dataclass(frozen=True)
@@ -77,20 +79,8 @@ class FailOver(Step):
             yield from (cls(vm) for _ in CutPower.candidates(model, vm, random))
 
     def run(self, cluster: Cluster, model: Model) -> None:
-        check_all(cluster, model)  # With an up-to-date replica, the failover must lose nothing.
-        cluster.wait_replica_reported(self.vm)
-        host = _power_off(cluster, self.vm)
-
-        def problem() -> str:
-            silent = [node.name for node in cluster.client.nodes().nodes if node.silent_since_ms]
-            return "" if silent == [host.name] else f"the unreachable nodes are {silent}"
-
-        wait_resolved(problem, f"{host.name} is unreachable")
-        cluster.client.recover_vm(self.vm, from_node=host.name, host_is_off=True)
-        cluster.client.wait_vm(self.vm, [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
-        assert cluster.host_of(self.vm) is not host
-        _power_on(cluster, host)
-        self._check_and_delete_old_disks(cluster, host, model.vms[self.vm])
+        host = _fail_over(cluster, model, self.vm)
+        _check_and_delete_old_disks(cluster, host, self.vm, model.vms[self.vm])
 
     def apply(self, model: Model) -> None:
         vm = model.vms[self.vm]
@@ -98,22 +88,86 @@ class FailOver(Step):
         if vm.is_replicated:
             vm.snapshots.clear()
 
-    def _check_and_delete_old_disks(self, cluster: Cluster, host: Host, vm: Vm) -> None:
-        client = cluster.client
-        wait_resolved(
-            lambda: "".join(
-                str(old) for old in client.old_disks() if old.state is not OldDiskState.KEPT
-            ),
-            f"{host.name} has set the old disks aside",
-        )
-        paths = {Path(path).stem: path for old in client.old_disks() for path in old.paths}
-        for label, disk in vm.disks.items() if vm.is_replicated else ():
-            found = file_difference(host, paths[cluster.volume_name(label) or ROOT], label, disk)
-            assert not found, f"WRONG DATA: the old disk {label} of {self.vm} {found}"
-        for old in client.old_disks():
-            assert not old.split_brain_at_ms, f"{host.name} has started the old guest"
-            client.delete_old_disk(old.id)
-        wait_resolved(lambda: "".join(map(str, client.old_disks())), "the old disks are deleted")
+
+@dataclass(frozen=True)
+class ReturnToOldDisk(Step):
+    """Fail over, write, and return to the old disk. The writes must stay in a new old disk."""
+
+    seed: int
+    host_is_off: int
+
+    @classmethod
+    def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
+        if model.vms[vm].is_replicated and any(CutPower.candidates(model, vm, random)):
+            yield from (cls(vm, random.randrange(10_000), is_off) for is_off in (0, 1))
+
+    def run(self, cluster: Cluster, model: Model) -> None:
+        first = _fail_over(cluster, model, self.vm)
+        (old,) = _kept_old_disks(cluster, first)
+        later = deepcopy(model)
+        self.apply(later)
+        if later.vms[self.vm].power is Power.RUNNING:
+            Write(self.vm, self.seed).run(cluster, later)
+            Write(self.vm, self.seed).apply(later)
+        check_all(cluster, later)
+        is_off = bool(self.host_is_off)
+        second = _lose_host(cluster, self.vm) if is_off else cluster.host_of(self.vm)
+        # Without that host, only the replica has the later writes, so overwriting it needs force.
+        cluster.client.recover_vm(self.vm, old_disk=old.id, host_is_off=is_off, force=is_off)
+        cluster.client.wait_vm(self.vm, [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
+        assert cluster.host_of(self.vm) is first
+        if is_off:
+            _power_on(cluster, second)
+        _check_and_delete_old_disks(cluster, second, self.vm, later.vms[self.vm])
+
+    def apply(self, model: Model) -> None:
+        FailOver(self.vm).apply(model)
+
+
+def _fail_over(cluster: Cluster, model: Model, vm: str) -> Host:
+    """Return the VM's former host, which is running again."""
+    check_all(cluster, model)  # With an up-to-date replica, the failover must lose nothing.
+    cluster.wait_replica_reported(vm)
+    host = _lose_host(cluster, vm)
+    cluster.client.recover_vm(vm, from_node=host.name, host_is_off=True)
+    cluster.client.wait_vm(vm, [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
+    assert cluster.host_of(vm) is not host
+    _power_on(cluster, host)
+    return host
+
+
+def _lose_host(cluster: Cluster, vm: str) -> Host:
+    host = _power_off(cluster, vm)
+
+    def problem() -> str:
+        silent = [node.name for node in cluster.client.nodes().nodes if node.silent_since_ms]
+        return "" if silent == [host.name] else f"the unreachable nodes are {silent}"
+
+    wait_resolved(problem, f"{host.name} is unreachable")
+    return host
+
+
+def _kept_old_disks(cluster: Cluster, host: Host) -> tuple[OldDisk, ...]:
+    client = cluster.client
+    wait_resolved(
+        lambda: "".join(
+            str(old) for old in client.old_disks() if old.state is not OldDiskState.KEPT
+        ),
+        f"{host.name} has set the old disks aside",
+    )
+    return client.old_disks()
+
+
+def _check_and_delete_old_disks(cluster: Cluster, host: Host, name: str, vm: Vm) -> None:
+    client = cluster.client
+    paths = {Path(path).stem: path for old in _kept_old_disks(cluster, host) for path in old.paths}
+    for label, disk in vm.disks.items() if vm.is_replicated else ():
+        found = file_difference(host, paths[cluster.volume_name(label) or ROOT], label, disk)
+        assert not found, f"WRONG DATA: the old disk {label} of {name} {found}"
+    for old in client.old_disks():
+        assert not old.split_brain_at_ms, f"{host.name} has started the old guest"
+        client.delete_old_disk(old.id)
+    wait_resolved(lambda: "".join(map(str, client.old_disks())), "the old disks are deleted")
 
 
 def _power_off(cluster: Cluster, vm: str) -> Host:

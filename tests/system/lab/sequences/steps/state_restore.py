@@ -1,0 +1,91 @@
+"""A step that restores an older cluster state while the hosts keep their disks and guests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from copy import deepcopy
+from dataclasses import dataclass
+from random import Random
+
+from blixard.model.problem import ProblemKind
+from blixard.model.vm import Power
+from tests.support.clusters.lab_cluster import attempt_to_join
+from tests.system.lab.moves.host import Host
+from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_resolved
+from tests.system.lab.sequences.compare import check_all
+from tests.system.lab.sequences.model import Model
+from tests.system.lab.sequences.steps.base import Step
+from tests.system.lab.sequences.steps.copies import BackUp
+from tests.system.lab.sequences.steps.disks import Write
+
+_STATE_FILE = "/root/sequences.state"
+
+
+@dataclass(frozen=True)
+class RestoreState(Step):
+    """Save the state, write and take a backup, and then restore the saved state on one host.
+
+    The other hosts join again. The writes and the backup must survive.
+    """
+
+    seed: int
+    backup: str
+    hops: int
+
+    weight = 0.25
+
+    @classmethod
+    def candidates(cls, model: Model, vm: str, random: Random) -> Iterator[Step]:
+        yield cls(vm, random.randrange(10_000), model.new_name("b"), random.randrange(3))
+
+    def run(self, cluster: Cluster, model: Model) -> None:
+        check_all(cluster, model)  # A restore forgets the work in progress.
+        host = cluster.hosts[cluster.node_after(cluster.host_of(self.vm).name, self.hops)]
+        host.path(_STATE_FILE).unlink(missing_ok=True)
+        host.run("blixard", "cluster", "backup", _STATE_FILE, seconds=TIMEOUT_SECONDS)
+        later = deepcopy(model)
+        for step in self._later_steps(model):
+            step.run(cluster, later)
+            step.apply(later)
+        _restore(cluster, host)
+        _wait_for_problem(cluster, ProblemKind.RESTORE_PAUSE)
+        check_all(cluster, later)
+        cluster.client.set_restore_pause(paused=False)
+
+    def apply(self, model: Model) -> None:
+        for step in self._later_steps(model):
+            step.apply(model)
+
+    def _later_steps(self, model: Model) -> Iterator[Step]:
+        if model.vms[self.vm].power is Power.RUNNING:
+            yield Write(self.vm, self.seed)
+        yield BackUp(self.vm, self.backup)
+
+
+def _restore(cluster: Cluster, first: Host) -> None:
+    for host in cluster.hosts.values():
+        host.run("systemctl", "stop", "blixardd", seconds=TIMEOUT_SECONDS)
+    first.run("blixardd", "--restore", _STATE_FILE, "--yes", seconds=TIMEOUT_SECONDS)
+    first.run("systemctl", "start", "blixardd", seconds=TIMEOUT_SECONDS)
+    # One at a time, because two old members together would have a quorum of the old cluster.
+    for host in cluster.hosts.values():
+        if host is not first:
+            host.run("systemctl", "start", "blixardd", seconds=TIMEOUT_SECONDS)
+            token = first.run("blixard", "cluster", "token", "create", seconds=TIMEOUT_SECONDS)
+            error = attempt_to_join(cluster.env.lab, host.name, token.strip(), first.name)
+            assert not error, error
+    cluster.env.sign_in()  # The restore has revoked all tokens.
+    cluster.client = cluster.env.client(first.name)
+    cluster.wait_healthy()
+    wait_resolved(
+        lambda: ", ".join(m.name for m in cluster.client.members().members if not m.votes),
+        "all members vote",
+    )
+
+
+def _wait_for_problem(cluster: Cluster, kind: ProblemKind) -> None:
+    def missing() -> str:
+        kinds = [problem.kind for problem in cluster.client.problems().problems]
+        return "" if kind in kinds else f"the problems are {kinds}"
+
+    wait_resolved(missing, f"the problem {kind} is listed")
