@@ -255,7 +255,8 @@ async def delete(
         bool,
         typer.Option(
             "--data-lost",
-            help="Delete an old disk even if it is the best reachable copy of its VM.",
+            help="Delete an old disk even if it is the best reachable copy of its VM. "
+            "Writes that only the old disk has are lost.",
         ),
     ] = False,
 ) -> None:

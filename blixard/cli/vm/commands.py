@@ -155,7 +155,8 @@ async def update(
         bool,
         typer.Option(
             "--data-lost",
-            help="Allow --copies 0 even if a replica is the VM's best reachable copy.",
+            help="Allow --copies 0 even if a replica is the VM's best reachable copy. "
+            "Writes that only the replica has are lost.",
         ),
     ] = False,
     anywhere: Annotated[

@@ -8,24 +8,26 @@ from dataclasses import dataclass
 from random import Random
 
 from blixard.model.problem import ProblemKind
-from blixard.model.vm import Power
+from blixard.model.vm import Power, VmSpec
 from tests.support.clusters.lab_cluster import attempt_to_join
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_resolved
 from tests.system.lab.sequences.compare import check_all
-from tests.system.lab.sequences.model import Model
+from tests.system.lab.sequences.model import SHARED_POOL, SHARED_POOLS, Model
 from tests.system.lab.sequences.steps.base import Step
 from tests.system.lab.sequences.steps.copies import BackUp
 from tests.system.lab.sequences.steps.disks import Write
 
 _STATE_FILE = "/root/sequences.state"
+_LATE_VOLUME = "late"
 
 
 @dataclass(frozen=True)
 class RestoreState(Step):
-    """Save the state, write and take a backup, and then restore the saved state on one host.
+    """Save the state, make changes, restore the saved state on one host, and join the others.
 
-    The other hosts join again. The writes and the backup must survive.
+    The changes are writes, a backup, a new shared volume, and the migration of a guest that has
+    only shared disks. All must survive the remedies in docs/operations/lost-disks.md.
     """
 
     seed: int
@@ -47,10 +49,16 @@ class RestoreState(Step):
         for step in self._later_steps(model):
             step.run(cluster, later)
             step.apply(later)
+        cluster.client.create_volume(_LATE_VOLUME, 1, pool=SHARED_POOL)
+        orphan = cluster.client.volume(_LATE_VOLUME, wait_seconds=TIMEOUT_SECONDS).uuid
+        wrong_host = self._migrate_if_shared(cluster, model)
         _restore(cluster, host)
         _wait_for_problem(cluster, ProblemKind.RESTORE_PAUSE)
+        if wrong_host is not None:
+            self._restart_on_recorded_node(cluster, wrong_host)
         check_all(cluster, later)
         cluster.client.set_restore_pause(paused=False)
+        _adopt_and_delete(cluster, orphan)
 
     def apply(self, model: Model) -> None:
         for step in self._later_steps(model):
@@ -60,6 +68,35 @@ class RestoreState(Step):
         if model.vms[self.vm].power is Power.RUNNING:
             yield Write(self.vm, self.seed)
         yield BackUp(self.vm, self.backup)
+
+    def _migrate_if_shared(self, cluster: Cluster, model: Model) -> Host | None:
+        vm = model.vms[self.vm]
+        # The metadata of snapshots would stay with the domain on the wrong host.
+        if vm.power is not Power.RUNNING or vm.snapshots or not vm.pools <= SHARED_POOLS:
+            return None
+        target = cluster.node_after(cluster.host_of(self.vm).name)
+        cluster.wait_operation(cluster.client.migrate_vm(self.vm, target))
+        return cluster.hosts[target]
+
+    def _restart_on_recorded_node(self, cluster: Cluster, wrong_host: Host) -> None:
+        _wait_for_problem(cluster, ProblemKind.GUEST_ON_WRONG_NODE)
+        wrong_host.run("virsh", "shutdown", self.vm)
+        status = wrong_host.path(f"/run/libvirt/qemu/{self.vm}.xml")
+        wait_resolved(lambda: "the guest is running" if status.exists() else "", "the guest is off")
+        cluster.client.start_vm(self.vm)
+        wrong_host.run("blixard", "vm", "discard", self.vm, "--yes", seconds=TIMEOUT_SECONDS)
+
+
+def _adopt_and_delete(cluster: Cluster, uuid: str) -> None:
+    client = cluster.client
+    orphans = client.orphaned_disks(SHARED_POOL)
+    assert [disk.uuid for disk in orphans] == [uuid], f"the orphaned disks are {orphans}"
+    client.adopt_disk(SHARED_POOL, uuid, VmSpec(name=_LATE_VOLUME))
+    client.delete_volume(_LATE_VOLUME)
+    wait_resolved(
+        lambda: "".join(str(volume) for volume in client.volumes() if volume.uuid == uuid),
+        "the adopted volume is deleted",
+    )
 
 
 def _restore(cluster: Cluster, first: Host) -> None:
