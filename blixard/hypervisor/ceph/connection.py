@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from blixard.hypervisor.ceph import secure_mode
-from blixard.hypervisor.host.rbd_names import pool_spec
 from blixard.model.pool import PoolSpec
 
 
@@ -48,6 +47,11 @@ class CephConnection:
         """Return the options of the program `rados` for an object, by default in `self.pool`."""
         namespace = (f"--namespace={self.namespace}",) if self.namespace else ()
         return (f"--pool={pool or self.pool}", *namespace)
+
+
+def pool_spec(pool: str, namespace: str) -> str:
+    """Return how Ceph's programs and libvirt name a pool together with its namespace."""
+    return f"{pool}/{namespace}" if namespace else pool
 
 
 def connection_to(spec: PoolSpec, pool_id: str, key: str) -> CephConnection:

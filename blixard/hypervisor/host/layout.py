@@ -57,6 +57,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from blixard.hypervisor.ceph.connection import pool_spec
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.rbd_names import RbdName
 from blixard.model.errors import invalid
@@ -288,5 +289,5 @@ def pool_layout(pool: PoolRecord, node: str) -> DiskLayout:
     """Return the paths of a node's disks in a pool of any driver."""
     if pool.spec.is_rbd:
         ceph_pool, namespace = pool.spec.ceph_pool or "", pool.spec.ceph_namespace or ""
-        return RbdLayout(rbd_names.pool_spec(ceph_pool, namespace), pool.id)
+        return RbdLayout(pool_spec(ceph_pool, namespace), pool.id)
     return Layout(root_of(pool, node))

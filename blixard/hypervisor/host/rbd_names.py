@@ -51,11 +51,6 @@ class RbdName(NamedTuple):
         return f"rbd:{self.spec}"
 
 
-def pool_spec(pool: str, namespace: str) -> str:
-    """Return the value of `RbdName.ceph_pool`."""
-    return f"{pool}/{namespace}" if namespace else pool
-
-
 def parse(path: Path | str) -> RbdName | None:
     """Return the image that a disk's path names; None unless it is an image of Blixard."""
     match = _PATH.fullmatch(str(path))

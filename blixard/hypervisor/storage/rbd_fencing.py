@@ -23,7 +23,7 @@ async def list_clients(image: RbdImage) -> set[DiskClient]:
 
 async def list_mirror_clients(image: RbdImage) -> set[str]:
     """Implement `NetworkStorageDriver.mirror_clients`. Each rbd-mirror watches this object."""
-    arguments = (f"--pool={image.name.ceph_pool}", "listwatchers", "rbd_mirroring")
+    arguments = (*image.connection.rados_options(), "listwatchers", "rbd_mirroring")
     try:
         output = await commands.run(image.connection, "rados", *arguments)
     except CephError:  # A pool that is not mirrored lacks the object.

@@ -21,7 +21,7 @@ POOL_SETTINGS = {
     "model/pool.py": 2,
     "model/pool_drivers.py": 2,
     "services/playbook/tasks.py": 1,
-    "services/pools/service.py": 4,
+    "services/pools/service.py": 5,
     "services/validation/ceph.py": 1,
     "services/validation/pools.py": 1,
     "services/validation/version_gate.py": 1,
@@ -32,7 +32,7 @@ HYPERVISOR = {
     "hypervisor/disks": 4,
     "hypervisor/fake": 17,
     "hypervisor/host": 15,
-    "hypervisor/libvirt": 60,
+    "hypervisor/libvirt": 58,
 }
 """Mostly what concerns a running guest, for which the driver interface has no calls."""
 
