@@ -28,11 +28,13 @@ from tests.system.compatibility.version import (
     ROOT_MARK,
     V0_5,
     V0_10,
+    V0_16,
     Release,
     rewrite_paths,
     run_workload,
     run_workload_0_10,
     run_workload_0_13,
+    run_workload_0_16,
 )
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
@@ -48,7 +50,7 @@ def create_archive(release: Release) -> None:
         elif release is V0_10:
             daemon = asyncio.run(_replica_node(old_version, root, work))
         else:
-            daemon = asyncio.run(_surviving_voter(old_version, root, work))
+            daemon = asyncio.run(_surviving_voter(release, old_version, root, work))
         (work / "token").rename(daemon.data_dir / "token")
         rewrite_paths(daemon.data_dir, str(daemon.root), ROOT_MARK)
         with tarfile.open(release.data, "w:xz") as packed:
@@ -102,10 +104,14 @@ async def _replica_node(old_version: Path, root: Path, work: Path) -> DaemonProc
     return cluster.daemons["n1"]
 
 
-async def _surviving_voter(old_version: Path, root: Path, work: Path) -> DaemonProcess:
+async def _surviving_voter(
+    release: Release, old_version: Path, root: Path, work: Path
+) -> DaemonProcess:
     """The last of three voters, with pools and an encrypted store. Node n2 died with armed VMs."""
 
     def finish(voter: DaemonProcess) -> None:
+        if release is V0_16:
+            run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
         link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
         (voter.data_dir / "session").write_text(redeem(voter, link)["token"])
         cluster.daemons["n2"].kill()
@@ -124,6 +130,9 @@ async def _surviving_voter(old_version: Path, root: Path, work: Path) -> DaemonP
             )
         for file, run in (("seen.json", run_workload), ("seen-0.13.json", run_workload_0_13)):
             (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
+        if release is V0_16:
+            seen = run_workload_0_16(old_version, "look", voter.endpoint)
+            (voter.data_dir / "seen-0.16.json").write_text(seen)
         voter.stop()
         (voter.data_dir / "permits").unlink()  # a link into the run directory
         (root / "token").rename(work / "token")

@@ -1,6 +1,6 @@
 """The current daemon uses the resources that version 0.13.0 has added.
 
-The data is that of node n1. Node n2 was killed while it ran two armed VMs.
+The data is that of node n1, from 0.13.0 or 0.16.0. Node n2 was killed while it ran two armed VMs.
 """
 
 from __future__ import annotations
@@ -18,15 +18,17 @@ from tests.support.security.sign_in import token_client
 from tests.support.waiting import wait_until
 from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks
 from tests.system.compatibility.test_data import differences, start_on_release_data
-from tests.system.compatibility.version import V0_13
+from tests.system.compatibility.version import V0_13, V0_16
 from tests.system.compatibility.work_0_13 import HA_VMS, describe, pool_disks
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def upgraded(daemons: Daemons) -> DaemonProcess:
-    return start_on_release_data(daemons(), V0_13)
+@pytest.fixture(
+    params=[pytest.param(V0_13, marks=pytest.mark.long), V0_16], ids=lambda release: release.version
+)
+def upgraded(daemons: Daemons, request: pytest.FixtureRequest) -> DaemonProcess:
+    return start_on_release_data(daemons(), request.param)
 
 
 def test_old_resources_are_unchanged_and_usable(upgraded: DaemonProcess) -> None:

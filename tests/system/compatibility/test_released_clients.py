@@ -71,7 +71,15 @@ BACKUP_PLAY = """
 """
 
 
-@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.version)
+# A change that breaks a release in between nearly always breaks the oldest or the newest too.
+_BETWEEN = [pytest.param(release, marks=pytest.mark.long) for release in RELEASES[1:-1]]
+
+
+@pytest.fixture(
+    scope="module",
+    params=[RELEASES[0], *_BETWEEN, RELEASES[-1]],
+    ids=lambda release: release.version,
+)
 def old_version(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The package and the collection of a released version."""
     directory = tmp_path_factory.mktemp("earlier") / request.param.version

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from tests.system.compatibility.replay import compare, released_logs
-from tests.system.compatibility.version import RELEASES, V0_5, V0_16, Release
+from tests.system.compatibility.version import RELEASES, V0_5, Release
 
 pytestmark = pytest.mark.slow
 
@@ -18,7 +18,7 @@ KNOWN_DIFFERENCES = {V0_5: {"DropQuota: outcome.field"}}
 
 @pytest.mark.smoke
 def test_rules_of_the_last_released_level_are_unchanged() -> None:
-    result = compare(released_logs(V0_16.commit, seed=SEED, count=500))
+    result = compare(released_logs(RELEASES[-1].commit, seed=SEED, count=500))
     assert result.differences == {}
     assert len(result.accepted) > 115
 

@@ -1,6 +1,6 @@
 """Makes an extracted version write data that a test can open on any later date.
 
-The version runs in the year 2020, and its certificates and sessions last for a century.
+The version runs in the year 2020, and its certificates, sessions and deleted VMs last a century.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ from tests.support.clocks.wall_clock import WallClock
 
 _START = datetime(2020, 1, 1, tzinfo=UTC)
 _DAYS = 36500
-SETTINGS = {"ui.session_seconds": str(_DAYS * 86400)}
+SECONDS = _DAYS * 86400
+SETTINGS = {"ui.session_seconds": str(SECONDS)}
 _EDITS = (
     ("security/certificates.py", "timedelta(days=3650)", f"timedelta(days={_DAYS})"),
     ("security/certificates.py", "timedelta(days=365)", f"timedelta(days={_DAYS})"),
     ("config/settings.py", "ge=60, le=604_800", "ge=60"),
+    ("model/deleted_vm.py", "365 * 86_400", str(SECONDS)),
 )
 
 
@@ -29,6 +31,8 @@ def backdate(old_version: Path) -> None:
     """
     for name, old, new in _EDITS:
         path = old_version / "blixard" / name
+        if not path.exists():  # an older version lacks the feature
+            continue
         assert old in path.read_text(), f"{name} has no {old}"
         path.write_text(path.read_text().replace(old, new))
     clock = WallClock(old_version / "clock", int(_START.timestamp() - time.time()))

@@ -1,4 +1,4 @@
-"""A cluster of version 0.13.0 is upgraded one node at a time, and keeps its high availability."""
+"""A rolling upgrade keeps high availability, and leaves all nodes with the same state."""
 
 from __future__ import annotations
 
@@ -11,39 +11,46 @@ import pytest
 from blixard.client.blocking import Client
 from blixard.model.vm import VmSpec, WaitCondition
 from tests.support.clusters.daemons import Cluster
+from tests.support.clusters.state_checks import FREQUENT_CHECKS, assert_equal_states
 from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import is_unavailable, wait_until
 from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks, populated_cluster
 from tests.system.compatibility.test_data import differences
-from tests.system.compatibility.version import V0_13, run_workload_0_13
+from tests.system.compatibility.version import V0_13, V0_16, Release, run_workload_0_13
 from tests.system.compatibility.work_0_13 import HA_VMS, are_protected
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
 
-OLD_LEVEL = 18
 
-
-def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster) -> None:
+def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster, old_level: int) -> None:
     def look() -> object:
         return json.loads(run_workload_0_13(old_version, "look", cluster.endpoint("n1")))
 
     before = look()
+    # Node n3 will load a snapshot of the old version, whereas the others replay the whole log.
+    snapshotting = cluster.daemons["n3"]
+    assert snapshotting.stop() == 0
+    snapshotting.settings["consensus.snapshot_every_entries"] = "5"
+    snapshotting.start()
     with Client(cluster.endpoint("n1")) as client:
         for name in cluster.names:
-            assert client.members().level == OLD_LEVEL
+            assert client.members().level == old_level
             daemon = cluster.daemons[name]
             assert daemon.stop() == 0
             daemon.program = ROOT
+            daemon.prelude += FREQUENT_CHECKS
             daemon.start()
             wait_until(lambda: are_protected(client), f"HA after {name}", ignore=is_unavailable)
             client.update_vm(VmSpec(name="app", description=f"{name} is upgraded"))
             for endpoint in cluster.endpoints.values():
                 with Client(endpoint) as member:
                     assert member.vm("app").spec.description == f"{name} is upgraded"
-        wait_until(lambda: client.members().level > OLD_LEVEL, "the new feature level")
+        wait_until(lambda: client.members().level > old_level, "the new feature level")
         wait_until(lambda: are_protected(client), "HA at the new feature level")
         assert list(differences(before, look())) == []
+        asyncio.run(assert_equal_states(cluster.daemons.values()))
+        assert "state_diverged" not in {problem.kind for problem in client.problems().problems}
 
         cluster.daemons["n2"].kill()
         wait_until(
@@ -57,8 +64,11 @@ def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster) -> No
         check_disks(ha_disks(client, root, cluster.daemons[client.vm("ha-replicated").node]))
 
 
-async def test_vms_fail_over_automatically_after_a_rolling_upgrade(tmp_path: Path) -> None:
-    old_version = extract_version(V0_13.commit, tmp_path / "earlier")
+@pytest.mark.parametrize(("release", "level"), [(V0_13, 18), (V0_16, 20)], ids=["0.13.0", "0.16.0"])
+async def test_vms_fail_over_automatically_after_a_rolling_upgrade(
+    tmp_path: Path, release: Release, level: int
+) -> None:
+    old_version = extract_version(release.commit, tmp_path / "earlier")
     with scratch_directory() as root:
         async with populated_cluster(old_version, root, {}) as cluster:
-            await asyncio.to_thread(upgrade_and_fail_over, old_version, root, cluster)
+            await asyncio.to_thread(upgrade_and_fail_over, old_version, root, cluster, level)
