@@ -61,28 +61,30 @@ class LabSite:
         self, playbook: str, nodes: Mapping[str, str], *options: str, fails: bool = False
     ) -> str:
         """Run a playbook of the collection. `nodes` has the node name of each host."""
+        with self.launch(playbook, nodes, *options) as process:
+            output = process.communicate()[0]
+        print(output)
+        assert bool(process.returncode) == fails, output[-3000:]
+        return output
+
+    def launch(
+        self, playbook: str, nodes: Mapping[str, str], *options: str
+    ) -> subprocess.Popen[str]:
+        """Start a playbook in a process group of its own."""
         inventory = self.directory / f"{min(nodes)}.json"
         inventory.write_text(json.dumps(self._inventory(nodes)))
-        done = subprocess.run(
-            [
-                ROOT / ".venv/bin/ansible-playbook",
-                "-i",
-                inventory,
-                f"blixard.core.{playbook}",
-                *options,
-            ],
+        settings = {"ANSIBLE_NOCOLOR": "1", "ANSIBLE_PIPELINING": "1", "ANSIBLE_TIMEOUT": "120"}
+        program = ROOT / ".venv/bin/ansible-playbook"
+        return subprocess.Popen(
+            [program, "-i", inventory, f"blixard.core.{playbook}", *options],
             cwd=ROOT,
-            env=os.environ
-            | {"ANSIBLE_NOCOLOR": "1", "ANSIBLE_PIPELINING": "1", "ANSIBLE_TIMEOUT": "120"},
+            env=os.environ | settings,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            check=False,
+            start_new_session=True,
         )
-        print(done.stdout)
-        assert bool(done.returncode) == fails, done.stdout[-3000:]
-        return done.stdout
 
     def _inventory(self, nodes: Mapping[str, str]) -> object:
         lab = json.loads((self.lab.directory / "inventory.json").read_text())
@@ -142,7 +144,7 @@ class LabSite:
                 self.write(spec.name, 2)
             client.set_backup_schedule(
                 BackupScheduleSpec(
-                    name="daily", all=True, every_seconds=86400, keep=Retention(last=1)
+                    name="daily", all_vms=True, every_seconds=86400, keep=Retention(last=1)
                 )
             )
             wait_until(

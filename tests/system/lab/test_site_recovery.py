@@ -5,8 +5,10 @@ The tests share one site, which the last test destroys.
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -17,6 +19,7 @@ from tests.support.clusters.lab import Lab
 from tests.support.clusters.site import tree_state
 from tests.support.storage.ceph import Ceph
 from tests.support.storage.s3 import Bucket, s3_server
+from tests.support.waiting import wait_until
 from tests.system.lab.lost_site import SPECS, LabSite
 from tests.system.lab.moves.host import Host
 from tests.system.lab.shared_storage.rbd import blocklist
@@ -91,8 +94,13 @@ def test_site_is_recovered_from_its_bucket_and_its_pool(site: LabSite) -> None:
     assert "desk: loses the changes since backup" in forecast
     with site.client("node3") as client:
         assert not client.list_vms()
-    site.play("recover_site", hosts, "--skip-tags=install", SITE_IS_OFF)
-    again = site.play("recover_site", hosts, SITE_IS_OFF)
+    with site.launch("recover_site", hosts, "--skip-tags=install", SITE_IS_OFF) as playbook:
+        data_dir = site.lab.disk("node3") / "var/lib/blixard"
+        wait_until(lambda: playbook.poll() or list(data_dir.glob("pki.before-*")), seconds=900)
+        assert playbook.poll() is None, playbook.communicate()[0]
+        os.killpg(playbook.pid, signal.SIGKILL)
+    site.play("recover_site", hosts, SITE_IS_OFF)
+    again = site.play("recover_site", hosts, "--skip-tags=install", SITE_IS_OFF)
     assert re.findall(r"changed=(\d+)", again) == ["0", "0"]
 
     assert site.checksums("node4") == checksums

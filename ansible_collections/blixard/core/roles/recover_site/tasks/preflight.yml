@@ -11,7 +11,7 @@
         message: set either blixard_recover_state_file or blixard_recover_bucket
       - fails: "{{ blixard_consensus | default('raft') == 'etcd' }}"
         message: a state backup can be restored only with blixard_consensus set to raft
-      - fails: "{{ groups[blixard_group | default('blixard')] | default([]) | difference(ansible_play_hosts) | length > 0 }}"
+      - fails: "{{ groups[blixard_group | default('blixard')] | default([]) is not subset(ansible_play_hosts) }}"
         message: run the playbook on all hosts, because the VMs of a missing host would be given to the others
   run_once: true
   when: blixard_recover_objections | length > 0
@@ -34,3 +34,14 @@
     - blixard_recover_has_daemon
     - not blixard_recover_status.is_empty
     - blixard_recover_is_rehearsing != blixard_recover_rehearsal | bool
+
+# A node of the running site fails the query if it has an older version, or no quorum.
+- name: Refuse a rehearsal on a host that was installed for another purpose
+  ansible.builtin.command:
+    argv: [grep, '^read_only = true', /etc/blixard/blixard.toml]
+  changed_when: false
+  check_mode: false
+  when:
+    - blixard_recover_rehearsal | bool
+    - not blixard_recover_has_daemon
+    - blixard_recover_seen.stderr | default('') is truthy

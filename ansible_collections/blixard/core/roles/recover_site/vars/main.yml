@@ -2,7 +2,8 @@
 # The role blixard.core.cluster joins the other hosts to this one too.
 blixard_recover_first: >-
   {{ ansible_play_hosts
-     | zip(ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_witness', default=false) | map('bool'))
+     | zip(ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_witness', default=false)
+           | map('bool'))
      | rejectattr(1) | map('first') | first }}
 blixard_recover_key_files: [ca.pem, ca.key, secrets.key]
 # In memory, so that an interrupted run leaves no key on a disk.
