@@ -201,7 +201,8 @@ class SiteRecovery:
                 await self._client.update_vm(VmSpec(name=name), update_mask=[drive])
                 self._record(name, f"ejected the lost image {disc}")
         pools = (pool.spec for pool in await self._client.pools())
-        if vm.image and not any(pool.name == vm.spec.pool and pool.is_rbd for pool in pools):
+        is_overlay = all(pool.capabilities.files for pool in pools if pool.name == vm.spec.pool)
+        if vm.image and is_overlay:
             async with self._image_locks[vm.image]:
                 await self._restore_base_image(vm)
         if (await self._client.vm(name)).status.state is VmState.CREATING:

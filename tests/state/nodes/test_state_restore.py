@@ -14,7 +14,7 @@ from blixard.state import codec
 from blixard.state.apply import ApplyResult, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_backup import pack, unpack
-from blixard.state.nodes.state_restore import restored
+from blixard.state.nodes.state_restore import EPOCH_MARGIN, restored
 from blixard.state.pools.disks import disks_of
 
 HISTORY = Path(__file__).parents[1] / "recorded-history-20.txt"
@@ -76,6 +76,15 @@ def test_restored_state_is_paused_and_repeats_no_work(backups: dict[str, Cluster
         assert set(state.vms) == set(backup.vms)
         assert outside_resources(state) == outside_resources(backup)
         assert resume(state).state.restore_pause is None
+
+
+def test_shared_vm_gets_an_epoch_above_those_that_it_had_after_the_backup(
+    backups: dict[str, ClusterState],
+) -> None:
+    backup = backups["shared disk"]
+    for uuid, vm in restored(backup).vms.items():
+        increase = vm.permit_epoch - backup.vms[uuid].permit_epoch
+        assert increase == (EPOCH_MARGIN if vm.location.is_shared else 0)
 
 
 def test_rehearsal_is_isolated_for_good(backups: dict[str, ClusterState]) -> None:

@@ -89,7 +89,7 @@ class LabSite:
     def _inventory(self, nodes: Mapping[str, str]) -> object:
         lab = json.loads((self.lab.directory / "inventory.json").read_text())
         backup: dict[str, object] = {"stores": {"nas": "/mnt/shared/nas"}}
-        if "node1" in nodes:  # The site's own scrub would look like a write of the rehearsal.
+        if "spare" not in nodes.values():  # Another scrub would look like a write of the rehearsal.
             backup["scrub_interval_hours"] = 0
         hosts = {
             host: lab["_meta"]["hostvars"][host]
