@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.backups.catalog import with_verdicts
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.search import search_stores
 from blixard.backups.store_handle import StoreHandle
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
@@ -24,6 +25,8 @@ from blixard.services.backup.access import (
     with_unreadable,
 )
 from blixard.services.base.context import CallContext
+
+SEARCH_SECONDS = 30.0
 
 
 class SelectedBackup(NamedTuple):
@@ -54,6 +57,8 @@ async def select_backup(
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
     """
     source, cluster_id = ctx.node_ctx.state.vm(name), ctx.node_ctx.state.cluster_id
+    if source is not None and not (store or backup_id or newest):
+        store = await _store_with_best_backup(ctx, source)
     listing = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
     backups = await with_verdicts(
         ctx.node_ctx.backups, listing.backups, store=store, state=ctx.node_ctx.state
@@ -96,6 +101,24 @@ async def select_backup(
         warnings.append(explanation or f"backup {backup.id} {backup_point(backup).verdict.phrase}")
     as_stored = replace(backup, damage=UNSET, verdict=UNSET)
     return SelectedBackup(ctx, as_stored, tuple(warnings), explanation)
+
+
+async def _store_with_best_backup(ctx: CallContext, vm: VmRecord) -> str:
+    """Choose among several stores, because the command in a remedy cannot name the right store.
+
+    Return '' if an unread store or backup might be better. The caller must then name a store.
+    """
+    stores, state = ctx.node_ctx.backups, ctx.node_ctx.state
+    if len(stores.paths) < 2:
+        return ""
+    found = await search_stores(
+        stores, stores.paths, lambda label: label.uuid == vm.uuid, state, SEARCH_SECONDS
+    )
+    owner = (state.cluster_id, vm.owner)
+    best = backup_choice.best_backup(
+        [backup for backup in found.backups if (backup.cluster_id, backup.tenant) == owner]
+    )
+    return "" if best is None or found.store_warnings or found.unreadable else best.store
 
 
 async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:

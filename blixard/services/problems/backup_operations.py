@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.backup_operations import BackupOperationRecord
+from blixard.scheduler.backup.restore_advice import copy_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.operations import FAILURE_SHOWN_MS
 from blixard.state.backup.drills import failure_remedy
@@ -35,7 +36,7 @@ def failed_drills(facts: Facts) -> Iterator[Problem]:
             severity=Severity.CRITICAL,
             summary=f"a backup of VM {vm.name} has failed its restore drill",
             detail=f"backup {result.backup}: {result.message}",
-            remedy=failure_remedy(vm.name, result),
+            remedy=failure_remedy(vm.name, result, copy_name(facts.state, vm)),
             tenant=vm.owner,
         )
 

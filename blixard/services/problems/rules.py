@@ -1,7 +1,8 @@
 """Derives the list of problems from the facts. Pure.
 
 A rule is a function that yields at most one problem for each kind and subject. To add a kind, add
-a `ProblemKind`, a rule, and a row in docs/operations/problems.md.
+a `ProblemKind`, a rule, a row in docs/operations/problems.md, and a test of its remedy: see
+tests/daemon/recovery/test_advice_coverage.py.
 """
 
 from __future__ import annotations

@@ -170,6 +170,8 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
 
 def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     """Advise no deletion while the VM may need the disk. The VM's own problem names a return."""
+    if disk.awaited:
+        return f"wait until node {disk.node} has ended the guest and listed the old disk's files"
     if is_needed(state, disk):
         return "keep the old disk until the VM's current disks are known to be intact"
     remedy = (

@@ -10,6 +10,7 @@ from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler import faults
+from blixard.scheduler.backup.restore_advice import damaged_disks_advice, lost_host_advice
 from blixard.scheduler.ha.coverage import keeps_quorum
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover
@@ -34,11 +35,10 @@ def for_lost_host(facts: Facts, vm: VmRecord) -> str:
         if not vm.location.is_shared:
             remedy += ", which loses the writes since the last replication"
     elif vm.location.is_shared or (vm.has_copy and not vm.deleting):
-        remedy += _failover_obstacle(facts, vm)
+        remedy += _failover_obstacle(facts, vm, host_is_off=True)
     elif not vm.deleting:
         remedy += (
-            ". If the host is lost and the VM has a backup, run "
-            f"'blixard vm backup restore {vm.name} --replace --host-is-off --start'"
+            f". If the host is lost and the VM has a backup, {lost_host_advice(facts.state, vm)}"
         )
     return facts.privileged(remedy)
 
@@ -47,17 +47,23 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     """Return how to replace a VM's damaged disk."""
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
-    advice = return_advice(facts.state, vm)
+    advice, restore = return_advice(facts.state, vm), damaged_disks_advice(facts.state, vm)
     if corrupt_disks(vm):
-        return facts.privileged(corruption_remedy(vm, advice))
+        return facts.privileged(corruption_remedy(vm, advice or restore))
     if advice:
         return facts.privileged(advice)
     if command := _recover_command(facts, vm, host_is_off=False):
         return facts.privileged(f"fail over to the replica with '{command}'")
-    return (
-        f"if the VM has a backup, run 'blixard vm stop {vm.name} --force' and "
-        f"'blixard vm backup restore {vm.name} --replace'"
-    )
+    if restore:
+        return restore
+    # A restore would discard the replica, which is usually newer than the backups.
+    nodes = [replica.node for replica in vm.kept_standbys if replica.is_whole]
+    if all(unreachable_since(facts.state, node) for node in nodes):
+        return facts.privileged(
+            f"bring back {join_names(nodes)}, and then fail over to the replica"
+        )
+    obstacle = _failover_obstacle(facts, vm, host_is_off=False)
+    return facts.privileged(f"fail over to the replica{obstacle}")
 
 
 def for_down_guest(facts: Facts, vm: VmRecord) -> str:
@@ -114,8 +120,8 @@ def _recover_command(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:
     return f"{command} --force" if refusal.reason == Reason.FORCE_REQUIRED else ""
 
 
-def _failover_obstacle(facts: Facts, vm: VmRecord) -> str:
-    refusal = _failover_refusal(facts, vm, host_is_off=True)
+def _failover_obstacle(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:
+    refusal = _failover_refusal(facts, vm, host_is_off=host_is_off)
     return f". A failover is not possible now: {refusal.message}" if refusal else ""
 
 

@@ -8,6 +8,7 @@ from blixard.model.standby import Protection, Standby, StandbyRecord
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.verification import Verification
 from blixard.reconcile.replication.plan import is_current, lacks_image
+from blixard.scheduler.backup.restore_advice import damaged_disks_advice
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
 from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.scheduler.replication.targets import replica_placement_warning
@@ -46,11 +47,12 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
 def _verification_view(vm: VmRecord, state: ClusterState) -> Verification | None:
     if (record := verification_of(vm)) is None:
         return None
+    advice = (return_advice(state, vm) or damaged_disks_advice(state, vm)) if record.damage else ""
     return Verification(
         state=record.state,
         verified_bytes=record.verified_bytes,
         total_bytes=record.total_bytes,
-        message=describe_verification(vm, return_advice(state, vm) if record.damage else ""),
+        message=describe_verification(vm, advice),
     )
 
 

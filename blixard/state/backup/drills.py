@@ -32,11 +32,11 @@ def results_of(state: ClusterState, vm: str) -> tuple[DrillResult, ...]:
     return () if history is None else history.results
 
 
-def failure_remedy(name: str, result: DrillResult) -> str:
+def failure_remedy(name: str, result: DrillResult, copy_name: str = "NAME") -> str:
     """Return what to do after a backup of the VM `name` has failed its drill."""
     return (
         f"examine a copy from 'blixard vm backup restore {name} {result.backup} --store "
-        f"{result.store} --name NAME'. Repair the VM, back it up, and repeat the drill"
+        f"{result.store} --name {copy_name}'. Repair the VM, back it up, and repeat the drill"
     )
 
 

@@ -84,15 +84,15 @@ def needs_other_copies(vm: VmRecord) -> bool:
     return is_verifying(vm) or bool(corrupt_disks(vm))
 
 
-def corruption_remedy(vm: VmRecord, old_disk_advice: str = "") -> str:
+def corruption_remedy(vm: VmRecord, advice: str = "") -> str:
     """Return what an operator can do about `corrupt_disks`.
 
-    :param old_disk_advice: how to return to an old disk, if that is the best copy.
+    :param advice: how to use an old disk or a backup, if that is the best copy.
     """
-    replacement = old_disk_advice or (
+    replacement = advice or (
         f"run 'blixard vm recover {vm.name}' to return to a replica from before the failover"
         if vm.has_copy
-        else f"stop the VM and run 'blixard vm backup restore {vm.name} --replace'"
+        else "restore the corrupt disks as 'blixard status' advises"
     )
     options = "--copies 0 --ha none" if vm.spec.ha is HaMode.RESTART else "--copies 0"
     options += " --data-lost" if vm.has_copy else ""
@@ -102,12 +102,12 @@ def corruption_remedy(vm: VmRecord, old_disk_advice: str = "") -> str:
     )
 
 
-def describe_verification(vm: VmRecord, old_disk_advice: str = "") -> str:
+def describe_verification(vm: VmRecord, advice: str = "") -> str:
     """Return the progress or the result of the verification, or '' if there was none."""
     if (verification := verification_of(vm)) is None:
         return ""
     if corrupt_disks(vm):
-        return f"the promoted replica has corrupt data: {corruption_remedy(vm, old_disk_advice)}"
+        return f"the promoted replica has corrupt data: {corruption_remedy(vm, advice)}"
     match verification.state:
         case VerificationState.RUNNING:
             progress = describe_progress(verification.verified_bytes, verification.total_bytes)

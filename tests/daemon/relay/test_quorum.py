@@ -12,6 +12,8 @@ from tests.support.network.nat import Nat, missing_prerequisite
 from tests.support.programs.command import run_command
 from tests.support.relay.nat_cluster import NatCluster, nat_cluster
 from tests.support.relay.process import relay_process
+from tests.support.remedies import advised_commands, find
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.programs,
@@ -45,6 +47,18 @@ async def test_status_predicts_the_loss_of_quorum_and_doctor_explains_it() -> No
             status = await output(cluster, "n2", "cluster", "status")
             assert "one more failure loses quorum" in status
             assert "fails together with node n1" in status
+
+            relay.stop()
+            async with cluster.client("n1") as client:
+
+                async def remedy() -> str:
+                    risk = find((await client.problems()).problems, "quorum_at_risk")
+                    return risk.remedy if risk else ""
+
+                (command,) = advised_commands(await until(remedy, holds=advised_commands))
+                assert relay.url in await output(cluster, "n1", *command)
+                await asyncio.to_thread(relay.start)
+                await until(remedy, holds=lambda text: not text)
 
         await wait_listed(cluster, "n1", "quorum_at_risk")
         status = await output(cluster, "n1", "cluster", "status")

@@ -267,6 +267,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),
     ("split_brain", "old-disk/1a", "save the data", [old_disk(split_brain_at_ms=2)]),
+    ("split_brain", "old-disk/1a", "wait until", [old_disk(split_brain_at_ms=2, paths=())]),
     ("migration_waiting", "operation/2b", "bring back n2",
      [migration(OperationState.COMPLETING), lose("n2")]),
     ("operation_failed", "operation/2b", "show 2b", [migration(OperationState.FAILED)]),

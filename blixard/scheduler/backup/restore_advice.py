@@ -1,0 +1,118 @@
+"""Tells an operator how to restore a VM from a backup. Pure.
+
+A disk that is still intact is newer than any backup, so the advised commands never replace it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+from itertools import count
+
+from msgspec.structs import replace
+
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import DiskSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.vm.disk_damage import known_damage
+
+_NAME_LENGTH_MAX = 63
+
+
+def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
+    """Return how to restore the VM's damaged disks, or '' if the VM has a replica instead."""
+    damaged = {damage.volume for damage in known_damage(vm)}
+    if vm.has_copy or not damaged:
+        return ""
+    restore = f"vm backup restore {vm.name}"
+    if vm.kept_snapshots:
+        return (
+            "snapshots prevent a restore in place. If the VM has a backup, "
+            + _run([f"{restore} --name {copy_name(state, vm)}"])
+            + ", and delete the damaged VM after you have saved its newer data"
+        )
+    commands, note = [f"vm stop {vm.name} --force"], ""
+    if len(damaged) > len(vm.spec.disks):
+        commands += _unprotected(state, vm, vm.spec.disks, f"{restore} --replace")
+    else:
+        if volumes := damaged - {""}:
+            commands += _swap_volumes(state, vm, volumes)
+            note = " (the guest sees a restored volume under its new name)"
+        if "" in damaged:
+            commands += _unprotected(state, vm, (), f"{restore} --replace --keep-volumes")
+    return f"if the VM has a backup, {_run(commands)}{note}"
+
+
+def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:
+    """Return how to restore, on another node, a VM whose root disk is lost with its host."""
+    restore = f"vm backup restore {vm.name} --replace --host-is-off"
+    shared = {
+        disk.volume
+        for disk in vm.spec.disks
+        if (volume := state.volumes.get(disk.volume)) and volume.location.is_shared
+    }
+    local = [disk for disk in vm.spec.disks if disk.volume not in shared]
+    if not shared:
+        return _run(_unprotected(state, vm, local, f"{restore} --start"))
+    commands = [
+        f"{_attach_only(vm, local)} --no-wait",
+        *_unprotected(state, vm, local, restore),
+        _attach_only(vm, vm.spec.disks),
+        f"vm start {vm.name}",
+    ]
+    return f"{_run(commands)}. These steps keep the volumes on shared pools"
+
+
+def copy_name(state: ClusterState, vm: VmRecord) -> str:
+    """Return an unused name for a restored copy of the VM."""
+    return next(name for name in _restored_names(vm.name) if state.vm(name) is None)
+
+
+def _restored_names(original: str) -> Iterable[str]:
+    for number in count(1):
+        suffix = "-restored" if number == 1 else f"-restored{number}"
+        yield original[: _NAME_LENGTH_MAX - len(suffix)] + suffix
+
+
+def _swap_volumes(state: ClusterState, vm: VmRecord, damaged: Container[str]) -> list[str]:
+    """Return the commands that attach restored volumes. The damaged volumes are only detached."""
+    commands, new_names = [], dict[str, str]()
+    for name in (disk.volume for disk in vm.spec.disks if disk.volume in damaged):
+        unused = (new for new in _restored_names(name) if new not in state.volumes)
+        new_names[name] = next(new for new in unused if new not in new_names.values())
+        pool = volume.location.pool if (volume := state.volumes.get(name)) else ""
+        restore = f"vm backup restore-disk {vm.name} --disk {name} --to {new_names[name]}"
+        commands.append(f"{restore} --pool {pool}" if pool else restore)
+    disks = (replace(d, volume=new_names.get(d.volume, d.volume)) for d in vm.spec.disks)
+    return [*commands, _attach_only(vm, disks)]
+
+
+def _attach_only(vm: VmRecord, disks: Iterable[DiskSpec]) -> str:
+    options = " ".join(
+        f"--volume {disk.volume}"
+        + (f",bus={disk.bus}" if disk.bus else "")
+        + (",read-only" if disk.read_only else "")
+        for disk in disks
+    )
+    return f"vm update {vm.name} {options or '--no-volumes'}"
+
+
+def _unprotected(
+    state: ClusterState, vm: VmRecord, replaced: Iterable[DiskSpec], restore: str
+) -> list[str]:
+    """Return `restore`, between commands that suspend the deletion protection which forbids it."""
+    updates = [f"vm update {vm.name} --no-wait"] if vm.spec.deletion_protection else []
+    updates += (
+        f"volume update {volume.name}"
+        for disk in replaced
+        if (volume := state.volumes.get(disk.volume)) and volume.deletion_protection
+    )
+    return [
+        *(f"{update} --no-deletion-protection" for update in updates),
+        restore,
+        *(f"{update} --deletion-protection" for update in updates),
+    ]
+
+
+def _run(commands: Sequence[str]) -> str:
+    *first, last = (f"'blixard {command}'" for command in commands)
+    return f"run {', '.join(first)} and {last}" if first else f"run {last}"

@@ -1,0 +1,73 @@
+"""Each kind of problem that advises a ``blixard`` command has a test that follows the advice.
+
+Such a test provokes the problem, runs the printed command, and checks that the problem clears and
+that the newest good data still exists. In this directory, a test counts for each kind that it
+passes to `OperatedCluster.follow`, or to `problem` if it also calls `until_cleared`.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from blixard.model.problem import ProblemKind
+from tests.services.problems.test_rules import CASES, after
+from tests.support.remedies import advised_commands
+
+DIRECTORY = Path(__file__).parent
+
+TESTED_ELSEWHERE = {
+    "state_diverged": "cluster/test_state_check.py::test_leader_agent_and_witness_are_repaired",
+    "vm_disk_lost": "vm/test_lost_disks.py::test_advice_restores_only_the_lost_disks",
+    "orphaned_disks": "vm/test_strays.py::test_disks_that_are_newer_than_the_state_are_adopted",
+    "quorum_at_risk": (
+        "relay/test_quorum.py::test_status_predicts_the_loss_of_quorum_and_doctor_explains_it"
+    ),
+}
+HOST_COMMANDS = {
+    "clock_skew": {"timedatectl", "chronyc"},
+    "node_not_ready": {"journalctl"},
+    "node_unhealthy": {"systemctl"},
+    "pool_degraded": {"ceph"},
+    "relay_unreachable": {"systemctl"},
+}
+"""The kinds that advise only other programs. These would act on the machine that runs the tests."""
+WITHOUT_COMMANDS = {
+    "image_damaged",
+    "pool_space_low",
+    "pool_unsafe_for_ha",
+    "quorum_depends_on_relay",
+    "replica_damaged",
+    "vm_change_failed",
+    "vm_image_unavailable",
+}
+
+
+def kinds_followed_here() -> set[str]:
+    kinds = set()
+    for path in DIRECTORY.glob("test_*_advice.py"):
+        for test in path.read_text().split("\nasync def test_")[1:]:
+            methods = "follow|problem" if ".until_cleared(" in test else "follow"
+            kinds.update(re.findall(rf'cluster\.(?:{methods})\(\s*"(\w+)"', test))
+    return kinds
+
+
+def test_each_kind_has_a_test_or_needs_none() -> None:
+    covered = kinds_followed_here().union(TESTED_ELSEWHERE, HOST_COMMANDS, WITHOUT_COMMANDS)
+    assert covered == set(ProblemKind)
+
+
+def test_registered_tests_exist() -> None:
+    for kind, test_id in TESTED_ELSEWHERE.items():
+        path, name = test_id.split("::")
+        source = (DIRECTORY.parent / path).read_text()
+        assert f"def {name}(" in source and f'"{kind}"' in source, test_id
+
+
+def test_exempt_kinds_advise_no_other_command() -> None:
+    for kind, _, _, steps in CASES:
+        if kind in HOST_COMMANDS or kind in WITHOUT_COMMANDS:
+            for problem in (found for found in after(*steps).problems() if found.kind == kind):
+                programs = set(re.findall(r"(?<!\w)'(\w+) ", problem.remedy))
+                assert programs <= HOST_COMMANDS.get(kind, set()), problem
+                assert not advised_commands(problem.remedy)

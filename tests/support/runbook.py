@@ -1,0 +1,68 @@
+"""Runs the command blocks of a page in docs/operations on an `OperatedCluster`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import shutil
+
+from blixard.daemon.cluster.recovery_prompts import run_recovery
+from blixard.daemon.main import build_parser
+from tests.support.clusters.operated import OperatedCluster
+from tests.support.programs.daemon import ROOT
+
+PAGES = ROOT / "docs/operations"
+RECOVERY_PAGE = "disaster-recovery.md"
+
+
+def table_rows() -> dict[str, str]:
+    """Return the link to the procedure of each situation in the recovery page's first table."""
+    introduction = (PAGES / RECOVERY_PAGE).read_text().partition("\n## ")[0]
+    _header, *rows = re.findall(r"(?m)^\| (.+?) \| .+? \| (.+) \|$", introduction)
+    return {loss: re.findall(r"\]\((.+?)\)", action)[-1] for loss, action in rows}
+
+
+def command_blocks(link: str) -> list[str]:
+    """Return the shell blocks between a link's heading and the next heading."""
+    page, _, anchor = link.partition("#")
+    for section in re.split(r"(?m)^##+ ", (PAGES / (page or RECOVERY_PAGE)).read_text()):
+        if section.partition("\n")[0].lower().replace(" ", "-") == anchor:
+            blocks = re.findall(r"(?ms)^```(\w*)\n(.*?)^```", section)
+            return [text for language, text in blocks if language in {"", "sh"}]
+    raise AssertionError(f"no heading for {link}")
+
+
+async def run_blocks(cluster: OperatedCluster, *blocks: str, node: str = "node1") -> None:
+    """Run each line on `node`, or on the host that the line's comment names."""
+    assert blocks
+    for line in "".join(blocks).splitlines():
+        named = re.search(r"# on (\w+)", line)
+        await _run_line(cluster, line, named[1] if named else node)
+
+
+async def _run_line(cluster: OperatedCluster, line: str, node: str) -> None:
+    host = cluster[node]
+    line = line.removeprefix("sudo ").replace("/var/lib/blixard", str(host.data_dir))
+    line = re.sub(r" /?(safe/pki|cluster\.state)", rf" {cluster.root}/\1", line)
+    match shlex.split(line, comments=True):
+        case ["blixard", *arguments]:
+            if arguments[:3] == ["cluster", "recovery", "plan"]:
+                arguments += ["--settings", str(host.settings_file)]
+            await cluster.run(shlex.join(arguments), node=node)
+        case ["blixardd", *arguments]:
+            options, settings = build_parser().parse_args(arguments), host.load_settings()
+            assert options.recover or options.restore, line
+            exit_code = await asyncio.to_thread(
+                run_recovery, settings, options.restore, yes=True, keys=options.keys
+            )
+            assert exit_code == 0, line
+        case ["systemctl", "stop", "blixardd"]:
+            await host.stop()
+        case ["systemctl", "start", "blixardd"]:
+            await host.start()
+        case ["mv", source, target]:
+            assert all(path.startswith(f"{host.data_dir}/") for path in (source, target)), line
+            shutil.move(source, target)
+        case _:
+            raise AssertionError(f"no test can run this command yet: {line}")
