@@ -313,7 +313,9 @@ def test_problem_and_remedy(kind: str, subject: str, advice: str, steps: list[St
         assert find(problems, problem.kind, problem.subject)
         assert not re.search("blixard (node|cert|vm recover|cluster ha arm)", problem.remedy)
     for problem in world.problems("stranger"):
-        assert problem.kind.startswith(("no_quorum", "node_unreachable", "network_", "pool_"))
+        assert problem.kind.startswith(
+            ("no_quorum", "node_unreachable", "restore_pause", "network_", "pool_")
+        )
         assert "web" not in repr(problem)
 
 
