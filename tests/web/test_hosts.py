@@ -148,6 +148,12 @@ def test_vms_of_the_lost_serving_node_are_failed_over_from_another_node(
     cluster.start("n3")
     expect(banner).to_have_count(0)
     expect(row(lost, "Old disks", "replicated")).to_contain_text("Kept")
+    left = cluster.client.vm("replicated").node
+    press(lost, "Return replicated to its old disk")
+    expect(change(lost, "old-disk.return")).to_contain_text("The guest boots on n3")
+    confirm(change(lost, "old-disk.return"))
+    wait_until(lambda: [disk.node for disk in cluster.client.old_disks()] == [left])
+    expect(row(lost, "Old disks", "replicated")).to_have_count(1)
     press(lost, "Delete the old disk of replicated")
     confirm(change(lost, "old-disk.delete"))
     expect(lost.get_by_role("table", name="Old disks")).to_have_count(0)

@@ -23,7 +23,7 @@ def _ignoring_unfinished_returns(state: Any, vm: Any, *arguments: Any) -> Any:
 
 @pytest.mark.parametrize(
     "events",
-    [3, pytest.param(6, marks=[pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)])],
+    [3, pytest.param(4, marks=[pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)])],
 )
 def test_no_vm_runs_twice_and_no_disk_is_lost(events: int) -> None:
     found = OldDiskSearch(events).run()

@@ -244,7 +244,8 @@ def failures(cluster: WebCluster, _directory: Path) -> Rounds:
     wait_until(lambda: {disk.state.value for disk in client.old_disks()} == {"kept"})
     button = "Delete the old disk of lost2"
     yield [Case("old-disk.delete", "/hosts", [button], {}, {"old_disk/lost2": None}, has_ids=True)]
-    button, returned = "Return lost3 to its old disk", {"vm/lost3": {"node": "n3"}}
+    button = "Return lost3 to its old disk"
+    returned = {"vm/lost3": {"node": "n3"}, "old_disk/lost3": {"node": "n2", "state": "kept"}}
     yield [Case("old-disk.return", "/hosts", [button], {}, returned, has_ids=True)]
 
 
