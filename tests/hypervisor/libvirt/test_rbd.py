@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import subprocess
 from collections.abc import AsyncIterator
 from copy import deepcopy
 from pathlib import Path
@@ -17,6 +18,7 @@ from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import Layout, pool_root
+from blixard.hypervisor.libvirt.migration.xml import disks_to_copy
 from blixard.hypervisor.libvirt.xml.rbd import secret_uuid
 from blixard.hypervisor.storage import rbd_images
 from blixard.hypervisor.storage.copying import keep_going
@@ -345,6 +347,31 @@ async def test_disks_move_to_ceph_and_back(host: LibvirtHost, pool: RbdPool, is_
         await host.backend.destroy(guest.uuid)
         guest.check_disks()
     assert pool.images() == []
+
+
+@pytest.mark.long
+async def test_buffered_disks_move_live_to_ceph(
+    host: LibvirtHost, pool: RbdPool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The guest's files count as being on btrfs or ZFS."""
+    local = subprocess.check_output(
+        ["findmnt", "-fno", "FSTYPE", "-T", host.root], text=True
+    ).strip()
+    monkeypatch.setattr("blixard.hypervisor.host.direct_io.CHECKSUMMING_FILE_SYSTEMS", (local,))
+    guest = await Guest(host, pool, FILE, FILE).create()
+    await host.backend.start(guest.uuid)
+    await guest.write()
+    for disk in (ROOT, VOLUME):
+        await guest.move(disk, RBD)
+    definition = host.virsh("dumpxml", guest.uuid)
+    assert definition.count("cache='writeback'") == 2
+    assert disks_to_copy(definition) == []
+    mirror = CheckpointMirror(guest.domain)
+    for _ in range(2):
+        await guest.write()
+        await guest.back_up(mirror)
+    await host.backend.destroy(guest.uuid)
+    guest.check_disks()
 
 
 @pytest.mark.long

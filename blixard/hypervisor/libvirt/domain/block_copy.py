@@ -13,7 +13,7 @@ import libvirt
 
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.host.files import write_private
-from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain import lifecycle, rbd_disks
@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_manag
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import root_disk
-from blixard.hypervisor.libvirt.xml.disks import disk_paths, find_disk, target
+from blixard.hypervisor.libvirt.xml.disks import disk_paths, find_disk, lacks_direct_io, target
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
@@ -86,7 +86,7 @@ def start(
     """
     domain = require_managed(connect, move.uuid, owner)
     disk = _disk(from_xml(definition_xml(domain, live=True)), move)
-    if is_shared(move.target) and disk.find("driver[@cache='none']") is None:
+    if lacks_direct_io(disk, move.target):
         message = "a shared pool needs O_DIRECT, which the guest does not use: stop the VM"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     activate(domain)

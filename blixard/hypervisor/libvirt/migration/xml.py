@@ -27,6 +27,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     DRIVERS,
     disk_paths,
     is_volume,
+    lacks_direct_io,
     set_cache_mode,
     target,
     volume_name,
@@ -83,7 +84,7 @@ def disks_to_copy(
     for disk in root.iterfind("devices/disk[source]"):
         if not is_shared(path := source_path(disk.findall("source")[0])):
             copied += [target(disk)] if disk.find("readonly") is None else []
-        elif disk.find("driver[@cache='none']") is None and not is_exported(path):
+        elif lacks_direct_io(disk, path) and not is_exported(path):
             raise _not_migratable_error(f"its shared disk {target(disk)} uses the host's cache")
     return copied
 

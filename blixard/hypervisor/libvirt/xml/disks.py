@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.host import rbd_names
-from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.host.layout import is_shared, is_shared_file
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.xml.boot import set_boot_order
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
@@ -113,6 +113,14 @@ def set_io_mode(disk: Element) -> None:
             del driver.attrib["io"]
     elif source.get("file"):
         driver.set("io", "native")
+
+
+def lacks_direct_io(disk: Element, path: str) -> bool:
+    """Return whether a disk at `path` would keep shared data in the host's page cache.
+
+    A network disk has its cache inside QEMU, which flushes that cache before a migration.
+    """
+    return is_shared_file(path) and disk.find("driver[@cache='none']") is None
 
 
 def use_thread_pool(disk: Element) -> None:
