@@ -12,6 +12,10 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"data_lost":false}',
+    b',"keep_volumes":false}',
+    b',"old_disk":""}',
+    b',"confirm_off":false}',
     b',"probe_mib_per_second":0}',
     b',"detach":false}',
     b',"with_backups":false}',
@@ -54,6 +58,8 @@ _EMPTY_REQUEST_SUFFIXES = (
 
 Newer fields are always encoded last.
 """
+_UNCHANGED_REQUESTS = ({"name", "data_lost"}, {"removed", "data_lost"})
+"""The fields of the requests that remove a node. These requests have always sent `data_lost`."""
 _OMITTED_SEPARATELY = ("pool", "security_groups")
 """Version 0.13.0 omits each of these fields independently of the others of its feature level."""
 
@@ -89,6 +95,8 @@ def older_form(data: bytes) -> bytes:
     never changed, even if its last entry looks like an empty field.
     """
     fields = _decode_fields(data)
+    if set(fields) in _UNCHANGED_REQUESTS:
+        return data
     for name in fields.keys() & _SPEC_FIELDS:
         fields[name] = msgspec.Raw(_without_suffixes(bytes(fields[name]), _EMPTY_SPEC_SUFFIXES))
     return _without_suffixes(msgspec.json.encode(fields), _EMPTY_REQUEST_SUFFIXES)

@@ -47,6 +47,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.ListSecurityGroupsRequest: set[str](),
     r.SetSecurityGroupRequest: {"expect_revision"},
     r.SetPoolRequest: {"expect_revision", "ceph_key"},
+    r.AdoptDiskRequest: set[str](),
     r.ExportPlaybookRequest: set[str](),
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
@@ -58,6 +59,15 @@ NEWER_FIELDS_BY_REQUEST = {
 
 JoinClusterRequest and RenewCertificateRequest have always had `certificate_request`.
 """
+FIELDS_OF_LEVEL_21 = {
+    r.UpdateVmRequest: {"data_lost"},
+    r.ApplyVmRequest: {"data_lost"},
+    r.DeleteVmBackupsRequest: {"data_lost"},
+    r.DeleteOldDiskRequest: {"data_lost"},
+    r.RestoreVmRequest: {"keep_volumes"},
+    r.RecoverVmRequest: {"old_disk"},
+    r.CheckVmDisksRequest: {"confirm_off", "old_disk"},
+}
 
 
 @pytest.mark.parametrize("cls", sorted({m.request for m in METHODS}, key=lambda c: c.__name__))
@@ -65,7 +75,7 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
     sent = msgspec.json.decode(older_form(msgspec.json.encode(cls())))
     omitted = set(cls.__struct_fields__) - set(sent)
     newer = set() if cls.__module__ == g.__name__ else NEWER_FIELDS & set(cls.__struct_fields__)
-    assert omitted == NEWER_FIELDS_BY_REQUEST.get(cls, newer)
+    assert omitted == NEWER_FIELDS_BY_REQUEST.get(cls, newer) | FIELDS_OF_LEVEL_21.get(cls, set())
 
 
 def test_spec_without_newer_values_has_its_older_form() -> None:

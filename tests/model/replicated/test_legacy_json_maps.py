@@ -62,6 +62,8 @@ def variants(kind: inspect.Type, maps: list[dict[str, Any]]) -> Iterator[Any]:
 
 def encoded_by_0_13(data: bytes) -> bytes:
     """The algorithm of version 0.13.0, which is correct unless a map resembles a suffix."""
+    if set(msgspec.json.decode(data)) in legacy_json._UNCHANGED_REQUESTS:
+        return data
     for suffix in legacy_json._EMPTY_REQUEST_SUFFIXES:
         if data.endswith(suffix):
             data = data[: -len(suffix)] + b"}"
