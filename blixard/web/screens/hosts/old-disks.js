@@ -51,7 +51,9 @@ const COLUMNS = [
     hideLabel: true,
     align: "end",
     cell: (disk) => html`${
-      disk.vm_name && disk.paths.length > 0 && html`<${IconButton} icon="replica" label=${`Return ${disk.vm_name} to its old disk`}
+      disk.vm_name &&
+      disk.paths.length > 0 &&
+      html`<${IconButton} icon="replica" label=${`Return ${disk.vm_name} to its old disk`}
         needs="VmService/RecoverVm" onClick=${() => openDialog(ReturnDialog, { disk })} />`
     }<${IconButton} icon="delete" label=${`Delete the old disk of ${disk.name}`}
       needs="NodeService/DeleteOldDisk" onClick=${() => openDialog(DeleteOldDiskDialog, { disk })} />`,
