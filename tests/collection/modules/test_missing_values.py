@@ -41,6 +41,8 @@ HARMLESS = {
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
     "OFFSITE_COPY": "store node every cluster_state paused",
+    "ORPHANED_DISK": "node vcpus memory_mib firmware secure_boot tpm",
+    "ORPHANED_DISK_INFO": "node",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
     "ceph_data_pool ceph_namespace ceph_secure",
@@ -88,6 +90,8 @@ REFUSED = {
     "egress.protocol egress.ports egress.address egress.label",
     "TOKEN": "tenants ttl",
     "VM": "security_groups",
+    "VM_RECOVER": "old_disk",
+    "VM_RECREATE_DISK": "volume",
     "VM_SNAPSHOT": "keep.prefix",
     "VMS": "defaults.security_groups vms.security_groups",
 }

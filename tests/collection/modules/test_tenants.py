@@ -50,7 +50,8 @@ def test_every_module_with_a_tenant_is_covered() -> None:
         if spec["argument_spec"].keys() & {"tenant", "tenants"} and not name.endswith("_INFO")
     }
     # The tenant is the key of a quota, and a part of the key of a deleted VM.
-    assert modules == {*DELETING, *CREATING, "token", "quota", "deleted_vm"}
+    # An orphaned disk is identified by its UUID, and has no tenant.
+    assert modules == {*DELETING, *CREATING, "token", "quota", "deleted_vm", "orphaned_disk"}
 
 
 @pytest.mark.usefixtures("any_daemon_version")

@@ -71,6 +71,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("a restore targets the original VM", "new_name"),
         **_warn("a restored VM has the labels of the original, which rules may select", "new_labels", "drop_labels"),
         **_warn("a restored VM has the user data of the original", "without_user_data"),
+        **_warn("a restore in place also replaces the volumes", "keep_volumes"),
     },
     "BACKUP_INFO": _filters("name", "tenant"),
     "BACKUP_SCHEDULE": {
@@ -105,6 +106,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new copy locks no backups", "lock_days"),
     },
     "OPERATION_INFO": _filters("id", "vm", "node"),
+    "ORPHANED_DISK": _TENANT,
     "POLICY_INFO": _filters("name"),
     "POOL": {
         **_refuse("a new pool is open to all tenants", "tenant"),
@@ -138,6 +140,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "VM_INFO": _filters("name", "node", "labels", "tenant"),
     "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
     "VM_RECOVER": {**_ANY_NODE, **_refuse("the VM fails over to a replica", "old_disk")},
+    "VM_RECREATE_DISK": _refuse("a lost root disk is replaced with a blank disk", "volume"),
     "VM_SNAPSHOT": {
         **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
         **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),
