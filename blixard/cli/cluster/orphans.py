@@ -67,7 +67,8 @@ async def adopt(
     NAME exists and has lost its disk, the orphaned disk takes that place.
 
     Examples:
-        blixard pool adopt ceph 6f1d0c1e-8a52-4c57-9d0b-3f6a1c2b7e90 --name db2 --firmware uefi
+        blixard pool adopt ceph 6f1d0c1e-8a52-4c57-9d0b-3f6a1c2b7e90 \\
+        --name db2 --firmware uefi
     """
     spec, _ = vm_fields.spec_from_options(name=name, **vm_fields.setting_values(settings))
     reply = await session.client.adopt_disk(

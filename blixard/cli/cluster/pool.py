@@ -156,7 +156,12 @@ async def create(
     session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is created"))
 
 
-@command("pool update")
+@command(
+    "pool update",
+    option_groups={
+        "RBD options": "--ceph-monitor --ceph-user --ceph-key-file --ceph-data-pool --ceph-secure"
+    },
+)
 async def update(
     session: Session,
     name: Name,
