@@ -34,6 +34,18 @@ class HostCpu(Value, frozen=True):
     address_bits: int = 0
 
 
+class RunningCpu(Value, frozen=True):
+    """How the CPU of a running guest differs from a reference CPU.
+
+    The reference is the named CPU model in an observation, and the CPU baseline in a report.
+    `address_bits` is 0 if the guest has the address width of the reference.
+    """
+
+    added: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
+    address_bits: int = 0
+
+
 class HostOffer(Value, frozen=True):
     """The CPU and the versioned QEMU machine types (`machines`) that a host offers to guests.
 

@@ -43,18 +43,6 @@ class GuestCpu(Value, frozen=True):
         return self.accelerator, self.vendor
 
 
-class RunningCpu(Value, frozen=True):
-    """How the CPU of a running guest differs from a reference CPU.
-
-    The reference is the named CPU model in an observation, and the CPU baseline in a report.
-    `address_bits` is 0 if the guest has the address width of the reference.
-    """
-
-    added: tuple[str, ...] = ()
-    missing: tuple[str, ...] = ()
-    address_bits: int = 0
-
-
 class Platform(Value, frozen=True):
     """An immutable CPU baseline: the machine type and CPU that its guests see on every node.
 

@@ -38,9 +38,8 @@ from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import ClusterNetworks
-from blixard.model.host_cpu import HostOffer
+from blixard.model.host_cpu import HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
-from blixard.model.platform import RunningCpu
 
 __all__ = [
     "ACTIVE_STATES",

@@ -20,9 +20,8 @@ from blixard.model.cluster import Role
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
-from blixard.model.host_cpu import HostCpu, HostOffer
+from blixard.model.host_cpu import HostCpu, HostOffer, RunningCpu
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
-from blixard.model.platform import RunningCpu
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord

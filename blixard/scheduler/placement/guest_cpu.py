@@ -9,8 +9,8 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.hardware import HOST_CPU_MODEL
-from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL, HostCpu
-from blixard.model.platform import GuestCpu, Platform, RunningCpu
+from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL, HostCpu, RunningCpu
+from blixard.model.platform import GuestCpu, Platform
 from blixard.model.replicated.records import NodeRecord, VmReport
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState

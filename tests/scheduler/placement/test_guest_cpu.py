@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.errors import BlixardError
-from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL
-from blixard.model.platform import RunningCpu
+from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL, RunningCpu
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform

@@ -15,8 +15,8 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.libvirt.xml.cpu import read_cpu
-from blixard.model.host_cpu import HostCpu, HostOffer
-from blixard.model.platform import GuestCpu, RunningCpu
+from blixard.model.host_cpu import HostCpu, HostOffer, RunningCpu
+from blixard.model.platform import GuestCpu
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.scheduler.placement.guest_cpu import boot_cpu, reported_cpu
 from blixard.scheduler.placement.platform import live_migration_blocker

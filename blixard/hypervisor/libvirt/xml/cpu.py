@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.hardware import HOST_CPU_MODEL
-from blixard.model.host_cpu import HostCpu
-from blixard.model.platform import GuestCpu, RunningCpu
+from blixard.model.host_cpu import HostCpu, RunningCpu
+from blixard.model.platform import GuestCpu
 
 MACHINE = "q35"
 _VERSIONED_PREFIX = f"pc-{MACHINE}-"

@@ -60,7 +60,7 @@ from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import BootDevice, DiskBus, GuestClock
-from blixard.model.platform import RunningCpu
+from blixard.model.host_cpu import RunningCpu
 
 MARK_PREFIX = "blixard"
 _MARK = f"{{{NAMESPACE}}}domain"
