@@ -28,8 +28,10 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.pools import PutPool
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import policies as g
+from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, PutSchedule
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.standby import StandbyRecord
@@ -330,7 +332,7 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.PurgeDeletedVmRequest(name="x"),
     ),
     "ClusterService/DeclareLost": (
-        r.DeclareLostRequest(pools=("never",)),
+        r.DeclareLostRequest(pools=("destroyed",)),
         r.DeclareLostRequest(pools=("other",)),
     ),
     "ClusterService/SetRestorePause": (
@@ -504,6 +506,10 @@ async def test_repeated_request_id_gets_the_same_reply_and_is_applied_once(
     if isinstance(request, r.DeleteNotificationTargetRequest):
         setter = "NotificationService/SetNotificationTarget"
         await perform(node, setter, REQUESTS[setter][0])
+    if isinstance(request, r.DeclareLostRequest):
+        await node.propose(SetRestorePause(paused=True))
+        spec = PoolSpec(name="destroyed", path="/mnt/destroyed", nodes=("n4",))
+        await node.propose(PutPool(spec=spec, id="ef" * 8))
     request_id = node.new_id()
     first = await perform(node, key, request, request_id=request_id)
     count = len(node.state.results)

@@ -116,5 +116,8 @@ def test_site_is_recovered_from_its_bucket_and_its_pool(site: LabSite) -> None:
         client.wait_vm("desk", [WaitCondition.STOPPED])
         client.init_vm_backup_store("nas")
         assert client.set_restore_pause(paused=False).changed
+        # The two restored VMs are backed up at once, and the retention drops their oldest backups.
+        wait_until(lambda: len(client.vm_backups(store="nas")) == 2, seconds=600)
         client.run_offsite_copy("offsite")
-        assert client.vm_backups(store="offsite") == backups
+        kept = {backup.id for backup in client.vm_backups(store="offsite")}
+        assert kept > {backup.id for backup in backups if backup.schedule}
