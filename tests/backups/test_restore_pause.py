@@ -92,7 +92,7 @@ def test_rehearsal_only_reads_the_store(site: Site, tmp_path: Path) -> None:
     run_cli(node, "vm backup verify --node spare")
     for refused in (
         "vm backup create copy",
-        f"vm backup delete web {backup} --node spare --yes",
+        f"vm backup delete web {backup} --node spare --data-lost --yes",
         "cluster recovery resume",
         f"pool create nfs --path {tmp_path} --shared",
     ):
