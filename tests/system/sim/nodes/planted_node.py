@@ -123,7 +123,7 @@ def _forget_the_vote(state: HardState) -> bytes:
 
 
 def _snapshot_without(table: str) -> Callable[[codec.Snapshot], Any]:
-    return lambda snapshot: _encode_incrementally(replace(snapshot, **{table: []}))
+    return lambda snapshot: _set_fields(replace(snapshot, **{table: []}))
 
 
 def _create_token(**changes: Callable[[ClusterState], Any]) -> dict[type, Any]:
@@ -151,7 +151,7 @@ async def _linearize_reads(self: Pipeline, call: Call) -> None:
 
 _change, _applied = Applier._apply_conf_change, Proposals.mark_applied
 _write, _encode_hard_state = Log.write, view.encode_hard_state
-_encode_incrementally = codec._encode_incrementally
+_set_fields = codec._set_fields
 _linearize = Pipeline._linearize
 
 NODE_DEFECTS = (
@@ -194,12 +194,12 @@ NODE_DEFECTS = (
     ),
     NodeDefect(
         "snapshot_without_tokens",
-        ((codec, "_encode_incrementally", _snapshot_without("tokens")),),
+        ((codec, "_set_fields", _snapshot_without("tokens")),),
         faults=("kill",),
     ),
     NodeDefect(
         "snapshot_without_results",
-        ((codec, "_encode_incrementally", _snapshot_without("results")),),
+        ((codec, "_set_fields", _snapshot_without("results")),),
         faults=("kill",),
     ),
     NodeDefect(
