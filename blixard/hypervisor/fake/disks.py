@@ -38,7 +38,7 @@ def _as_orphan(record: DomainRecord) -> ForeignDomain:
         memory_mib=domain.memory_mib,
         macs=tuple(nic.mac for nic in domain.nics),
         disk_path=domain.overlay.path,
-        disk_paths=(domain.overlay.path,),
+        disk_paths=domain.disk_paths,
         problem="it is running: shut it down first" if record.state in ACTIVE_STATES else "",
         left_over=True,
     )

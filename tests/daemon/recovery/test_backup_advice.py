@@ -81,11 +81,13 @@ async def test_backup_that_failed_its_drill_is_examined(cluster: OperatedCluster
 
 
 async def test_offsite_copy_is_retried(bucket: Bucket, cluster: OperatedCluster) -> None:
-    file = bucket.write_file(cluster.root / "far.toml", secret_access_key="expired")
+    file = bucket.write_file(cluster.root / "far.toml")
     cluster["node1"].settings["backup.buckets.far"] = str(file)
     await cluster["node1"].restart()
     data = await cluster.add_vm("web")
     await cluster.run("vm backup create web")
+    await cluster.run("vm backup init far")
+    bucket.write_file(file, secret_access_key="expired")
     await cluster.run("vm backup offsite set far")
     problem = await cluster.problem("offsite_copy_failing", "offsite-copy/far")
     bucket.write_file(file)

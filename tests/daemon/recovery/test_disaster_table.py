@@ -7,6 +7,7 @@ would displace the only good one. The playbook has its test in tests/system/lab.
 from __future__ import annotations
 
 import shutil
+import subprocess
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.hypervisor.fake.content import DiskContent
 from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import WAIT_SECONDS, OperatedCluster, write_texts
 from tests.support.clusters.seed_node import free_address
@@ -99,6 +101,14 @@ class Site:
         await self.cluster.until_cleared(problem)
 
 
+def convert_to_qcow2(volume: Path) -> None:
+    """Give a fake volume the real format, which an adoption checks."""
+    disk, raw = DiskContent(volume), volume.with_suffix(".raw")
+    raw.write_bytes(disk.read(0, disk.size_bytes))
+    subprocess.run(["qemu-img", "convert", "-f", "raw", "-O", "qcow2", raw, volume], check=True)
+    raw.unlink()
+
+
 async def lose_node(site: Site, blocks: list[str]) -> None:
     await site.cluster.lose("node3")
     await run_blocks(site.cluster, *blocks)
@@ -113,13 +123,14 @@ async def lose_vm_storage(site: Site, blocks: list[str]) -> None:
 
 
 async def lose_one_log(site: Site, blocks: list[str]) -> None:
-    cluster, (leave, adopt) = site.cluster, blocks
+    cluster, (leave, *adoption) = site.cluster, blocks
     await cluster.lose("node3")
     site.destroy_log("node3")
     site.write_unsaved("web1")
+    convert_to_qcow2(site.files["web1"][1])
     await run_blocks(cluster, leave)
     await cluster.join("node3")
-    await run_blocks(cluster, adopt)
+    await run_blocks(cluster, *adoption)
 
 
 async def lose_all_logs(site: Site, blocks: list[str]) -> None:

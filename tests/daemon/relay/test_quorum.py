@@ -56,7 +56,7 @@ async def test_status_predicts_the_loss_of_quorum_and_doctor_explains_it() -> No
                     return risk.remedy if risk else ""
 
                 (command,) = advised_commands(await until(remedy, holds=advised_commands))
-                assert relay.url in await output(cluster, "n1", *command)
+                assert "not connected" in await output(cluster, "n1", *command)
                 await asyncio.to_thread(relay.start)
                 await until(remedy, holds=lambda text: not text)
 

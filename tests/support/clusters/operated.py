@@ -281,6 +281,6 @@ def write_texts(files: list[Path], text: str) -> list[str]:
 
 def read_text(path: Path | str) -> str:
     """Return the text that was last written to a fake disk, or ''."""
-    # The text is not always at offset 0: an adopted disk contains its source's whole write log.
-    texts = re.findall(rb"<<([\w -]+)>>", content.DiskContent(path).read(0, 4096))
+    # The text is not always at offset 0: an adopted disk contains its source's whole file.
+    texts = re.findall(rb"<<([\w -]+)>>", content.DiskContent(path).read(0, 1 << 20))
     return texts[-1].decode() if texts else ""
