@@ -41,7 +41,7 @@ HARMLESS = {
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
     "OFFSITE_COPY": "store node every cluster_state paused",
-    "ORPHANED_DISK": "node vcpus memory_mib firmware secure_boot tpm",
+    "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
     "ORPHANED_DISK_INFO": "node",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "

@@ -345,7 +345,7 @@ MODULES = {
         'node': {'type': 'str'},
         'tenant': {'type': 'str'},
         'vcpus': {'type': 'int'},
-        'memory_mib': {'type': 'int'},
+        'memory': {'type': 'str'},
         'firmware': {'type': 'str', 'choices': ['bios', 'uefi']},
         'secure_boot': {'type': 'bool'},
         'tpm': {'type': 'bool'},

@@ -9,7 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import format_count
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 
 
@@ -31,9 +31,11 @@ def orphans(client: Client, params: dict) -> dict:
 
 def adopt(client: Client, params: dict, check_mode: bool) -> dict:
     """Adopt an orphaned disk unless it has been adopted, and return the task result."""
-    settings = ("name", "vcpus", "memory_mib", "firmware", "secure_boot", "tpm")
+    settings = ("name", "vcpus", "firmware", "secure_boot", "tpm")
     request = {option: params[option] or "" for option in ("pool", "uuid", "node", "tenant")}
     request["spec"] = {option: params[option] for option in settings if params[option] is not None}
+    if params["memory"]:
+        request["spec"]["memory_mib"] = mib("memory", params["memory"])
     reply = client.call("PoolService/AdoptDisk", dict(request, dry_run=check_mode))
     kind, after = "vm" if reply.get("vm") else "volume", {"pool": params["pool"], "uuid": params["uuid"]}
     result = change_result(f"{kind} {params['name']}", None if reply["changed"] else after, after, check_mode)

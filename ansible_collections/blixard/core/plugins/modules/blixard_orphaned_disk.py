@@ -36,9 +36,9 @@ options:
   vcpus:
     description: Number of virtual CPUs.
     type: int
-  memory_mib:
-    description: Memory in MiB.
-    type: int
+  memory:
+    description: Memory size, in MiB or with a unit, such as V(2GiB).
+    type: str
   firmware:
     description: Firmware with which the guest was installed.
     type: str
