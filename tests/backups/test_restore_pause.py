@@ -65,6 +65,10 @@ def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path)
         # A manual backup takes as long as the automatic work would have taken.
         run_cli(node, "vm backup create web")
         assert work_done() == [False] * 4
+        schedule, (copy,) = client.backup_schedule("often"), client.offsite_copies()
+        assert (schedule.next_at_ms, schedule.vms[0].state) == (0, "paused")
+        assert (copy.next_at_ms, copy.state) == (0, "paused")
+        assert "after a state restore" in run_cli(node, "vm backup schedule show often")
         assert "restore_pause" in {problem.kind for problem in client.problems().problems}
         run_cli(node, "cluster recovery resume")
         wait_until(work_done, holds=all)

@@ -50,10 +50,12 @@ def start_ms_on(state: ClusterState, record: OffsiteCopyRecord, node: str) -> in
     return due_ms + (HEAD_START_MS if has_rivals and not is_preferred else 0)
 
 
-def offsite_status(record: OffsiteCopyRecord, now_ms: int) -> OffsiteCopy:
+def offsite_status(
+    record: OffsiteCopyRecord, now_ms: int, *, is_cluster_paused: bool = False
+) -> OffsiteCopy:
     """Return an off-site copy with its status."""
     spec, run = record.spec, record.run
-    next_ms = None if run.is_running else next_run_ms(record)
+    next_ms = None if run.is_running or is_cluster_paused else next_run_ms(record)
     if run.is_running:
         state = OffsiteState.RUNNING
     elif next_ms is None:

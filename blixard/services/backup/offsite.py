@@ -68,8 +68,8 @@ async def list_offsite_copies(
     ctx: CallContext, request: r.ListOffsiteCopiesRequest
 ) -> r.ListOffsiteCopiesReply:
     """List the off-site copies, sorted by name."""
-    records, now_ms = ctx.node_ctx.state.offsite_copies, ctx.node_ctx.now_ms()
-    copies = tuple(offsite_status(records[name], now_ms) for name in sorted(records))
+    records = ctx.node_ctx.state.offsite_copies
+    copies = tuple(_status(ctx, records[name]) for name in sorted(records))
     return r.ListOffsiteCopiesReply(copies=copies)
 
 
@@ -118,7 +118,7 @@ def _reply(
 ) -> r.OffsiteCopyReply:
     # The record is missing if this call is a retry and the copy was deleted since.
     record = state.offsite_copies.get(name)
-    copy = None if record is None else offsite_status(record, ctx.node_ctx.now_ms())
+    copy = None if record is None else _status(ctx, record)
     return r.OffsiteCopyReply(changed=changed, copy=copy)
 
 
@@ -221,3 +221,8 @@ def _warnings(spec: o.OffsiteCopySpec, stores: StoresByNode) -> Iterator[str]:
         problem = bucket.problem or ("" if store.id else store.problem)
         if problem and spec.node in {"", node}:
             yield f"node {node} cannot copy: {problem}"
+
+
+def _status(ctx: CallContext, record: o.OffsiteCopyRecord) -> o.OffsiteCopy:
+    is_paused = ctx.node_ctx.state.restore_pause is not None
+    return offsite_status(record, ctx.node_ctx.now_ms(), is_cluster_paused=is_paused)

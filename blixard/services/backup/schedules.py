@@ -24,6 +24,7 @@ from blixard.model.schedule import (
     PutSchedule,
     Retention,
     RunState,
+    ScheduledVm,
     ScheduleRecord,
 )
 from blixard.model.vm_backup import VmBackup, VmBackupStore
@@ -275,14 +276,25 @@ def _resolve_store(requested: str, stores: StoresByNode) -> str:
 
 def _schedule_view(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSchedule:
     zone, author = zone_or_utc(record.spec.time_zone), author_of(record)
+    statuses = schedule_statuses(state, record, now_ms, zone)
+    if state.restore_pause:  # The metrics keep the due times, so a forgotten pause raises alerts.
+        statuses = map(_paused_after_restore, statuses)
+    is_paused = record.spec.paused or state.restore_pause
     return BackupSchedule(
         spec=record.spec,
         tenant=record.tenant,
         revision=record.revision,
         author="" if author is None else author.describe(),
-        next_at_ms=0 if record.spec.paused else next_scheduled_ms(record, now_ms, zone),
-        vms=tuple(sorted(schedule_statuses(state, record, now_ms, zone), key=lambda vm: vm.name)),
+        next_at_ms=0 if is_paused else next_scheduled_ms(record, now_ms, zone),
+        vms=tuple(sorted(statuses, key=lambda vm: vm.name)),
     )
+
+
+def _paused_after_restore(vm: ScheduledVm) -> ScheduledVm:
+    if vm.state is RunState.MISSING:
+        return vm
+    message = "all schedules are paused after a state restore: see 'blixard status'"
+    return replace(vm, state=RunState.PAUSED, due_at_ms=0, retry_at_ms=0, message=message)
 
 
 def _schedule_warnings(schedule: BackupSchedule, stores: StoresByNode) -> Iterator[str]:

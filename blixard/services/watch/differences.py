@@ -107,7 +107,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "policies": lambda state: (state.policies,),
     "quotas": lambda state: (state.quotas,),
     "schedules": lambda state: (state.schedules, state.runs, state.restore_pause),
-    "offsite_copies": lambda state: (state.offsite_copies,),
+    "offsite_copies": lambda state: (state.offsite_copies, state.restore_pause),
     "old_disks": lambda state: (state.old_disks,),
     "deleted_vms": lambda state: (state.deleted_vms, state.vm_retention_seconds),
     "members": lambda state: (state.members,),

@@ -81,7 +81,7 @@ function schedulePlan({ changed, schedule }) {
   const items = [
     ["Backs up", names.length && names.length <= MAX_NAMED ? names.join(", ") : count(names.length, "VM")],
     ["When", describeTimes(schedule.spec)],
-    ["Next run", schedule.spec.paused ? "None while paused" : html`<${Time} ms=${schedule.next_at_ms} />`],
+    ["Next run", !schedule.next_at_ms ? "None while paused" : html`<${Time} ms=${schedule.next_at_ms} />`],
     ["Keeps", capitalize(describeRetention(schedule.spec))],
     schedule.spec.drill && ["Drills", `Every ${duration(schedule.spec.drill.every_seconds)}`],
   ];

@@ -112,7 +112,7 @@ function Schedule({ schedule }) {
     ["Backs up", describeSelection(spec)],
     ["When", describeTimes(spec)],
     ["Keeps", capitalize(describeRetention(spec))],
-    !spec.paused && ["Next run", html`<${Time} ms=${schedule.next_at_ms} />`],
+    schedule.next_at_ms > 0 && ["Next run", html`<${Time} ms=${schedule.next_at_ms} />`],
     spec.store && ["Store", spec.store],
     ["Tenant", schedule.tenant || "All tenants"],
     ["Runs as", schedule.author],
