@@ -208,6 +208,7 @@ class NodeRuntime:
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
                 pending_changes=lambda: self._guest_ports().pending_changes,
+                find_lost_disks=lambda uuid: self._guest_ports().find_lost_disks(uuid),
                 secrets=lambda: self.node_ctx.secrets,
                 operations=BackupOperations(
                     OperationPorts(node=name, state=state, propose=node.propose, random=os.urandom)

@@ -126,6 +126,17 @@ async def test_restore_replaces_lost_disks_despite_snapshots_and_protection(
     assert node.state.volumes["data"].deletion_protection
 
 
+async def test_failed_backup_records_the_loss(node: InProcessNode) -> None:
+    await node.apply(state=DesiredState.STOPPED)
+    await node.wait("web1", WaitCondition.STOPPED)
+    await back_up(node)
+    disk(node).unlink()
+    assert (await expect_error(back_up(node))).reason == Reason.DISK_LOST
+    assert lost_disks(node.vm("web1")) == ("",)
+    (warning,) = (await restore(node, replace=True, dry_run=True)).warnings
+    assert "--keep-volumes" in warning
+
+
 async def test_disks_that_are_put_back_are_used(node: InProcessNode) -> None:
     saved, paths = disks(node), (disk(node), volume(node, "data"))
     await lose(node, *paths)

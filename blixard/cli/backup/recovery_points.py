@@ -67,4 +67,4 @@ def _format_points(points: Sequence[RecoveryPoint]) -> str:
     headers = ("KIND", "LOCATION", "ID", "TIME", "REACHABLE", "VERDICT", "MESSAGE")
     best = best_point(points)
     summary = "none is both reachable and good" if best is None else describe_point(best)
-    return f"{table(headers, rows)}\n\nbest recovery point: {summary}"
+    return f"{table(headers, rows)}\nbest recovery point: {summary}\n"

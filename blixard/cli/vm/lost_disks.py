@@ -39,12 +39,13 @@ async def recreate_disk(
     """
     session.vm = name
     reply = await session.client.recreate_vm_disk(name, volume=volume)
+    disk = f"volume {volume}" if volume else "the root disk"
     if not reply.changed:
-        disk = f"volume {volume}" if volume else "the root disk"
         raise BlixardError(Code.FAILED_PRECONDITION, f"{disk} of VM {name} is not lost")
     vm = present(reply.vm, "vm")
+    note = f"{disk} is replaced with a blank disk, whose backups will displace the earlier backups"
     if vm.status.root_disk_lost or vm.status.lost_volumes:
-        session.show_result(vm, f"{name} still cannot start: {vm.status.disk_damage}")
+        session.show_result(vm, note, f"{name} still cannot start: {vm.status.disk_damage}")
         return
     vm = await wait_for_vm(session, vm, WaitCondition.DEFINED, wait, wait_timeout)
-    session.show_result(vm, vm_line(vm))
+    session.show_result(vm, note, vm_line(vm))

@@ -214,6 +214,7 @@ class VmLoops:
             pending_changes=ports.pending_changes,
             strays=self._strays,
             pools=pools,
+            find_lost_disks=self._vms.find_lost_disks,
         )
 
     def start(self) -> None:

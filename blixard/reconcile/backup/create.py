@@ -45,6 +45,7 @@ from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
@@ -351,6 +352,8 @@ class _BackupJob:
                     and not changed
                     and current_vm.epoch == before.epoch
                 ):
+                    await refresh_lost_disks(self._ports, current_vm)
+                    require_no_loss(self._current_vm(), "backed up")
                     raise
                 why = error.message
                 await asyncio.sleep(RETRY_SECONDS)

@@ -40,6 +40,7 @@ class BackupPorts:
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
     pending_changes: Callable[[], PendingChanges]
+    find_lost_disks: Callable[[str], Awaitable[None]]
     secrets: Callable[[], SecretBox]
     operations: BackupOperations
     jobs: BackupJobs = field(default_factory=BackupJobs)

@@ -90,6 +90,11 @@ class ReconcileLoop:
         if uuid in self._workers:
             self._workers[uuid].wake(urgent=urgent)
 
+    async def find_lost_disks(self, uuid: str) -> None:
+        """Record the lost disks of a local VM now, instead of at the next periodic check."""
+        if uuid in self._workers:
+            await self._workers[uuid].find_lost_disks()
+
     def _wake_or_create_worker(self, uuid: str) -> None:
         worker = self._workers.get(uuid)
         if worker is None:

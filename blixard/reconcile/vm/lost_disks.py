@@ -43,6 +43,10 @@ class DiskPresence:
         self._is_new = not has_had_root_disk(vm) or (self._is_new and is_unrecorded)
         return not self._is_new
 
+    def expire(self) -> None:
+        """Make the next check due."""
+        self._recheck_at = 0.0
+
     async def refresh(self, vm: VmRecord, observed: Observation | None) -> bool:
         """Update the recorded losses if a check is due. Return whether they have changed.
 

@@ -121,6 +121,21 @@ class VmWorker:
         self._images.cancel_if_obsolete()
         self._wakeup.set()
 
+    async def find_lost_disks(self) -> None:
+        """Look for the VM's disks between two rounds, and record any loss."""
+        ports = self._ports
+        self._disks.expire()
+        async with ports.vm_locks.lock(self._uuid):
+            state = ports.state()
+            record = state.vms.get(self._uuid)
+            if record is None or record.node != ports.node or record.moving is not UNSET:
+                return
+            if moving_disk(state, record) or has_old_files(state, self._uuid, ports.node):
+                return
+            if await self._disks.refresh(record, await ports.backend.observe(self._uuid)):
+                self._failed_revision = 0  # A disk may be back.
+                self.wake()
+
     async def close(self) -> None:
         """Stop the worker. A backend call in progress runs to completion."""
         self._closing = True

@@ -159,8 +159,12 @@ def survivor_warnings(vm: VmRecord, restored_volumes: Collection[str]) -> tuple[
     """Warn if the restore of a VM with a lost disk also overwrites disks that are not lost."""
     lost = lost_disks(vm)
     replaced = ["", *(disk.volume for disk in vm.spec.disks if disk.volume in restored_volumes)]
+    remedy = "restore-disk restores a single volume"
+    if lost == ("",):
+        remedy = "--keep-volumes restores only the root disk"
     return tuple(
-        f"{f'volume {name}' if name else 'the root disk'} is not lost, but is replaced too"
+        f"{f'volume {name}' if name else 'the root disk'} is not lost, but is replaced too: "
+        f"{remedy}"
         for name in replaced
         if lost and name not in lost
     )

@@ -11,6 +11,7 @@ from blixard.model.recovery_point import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.scheduler.backup.choice import candidates_for_copy
 from blixard.services.backup.access import (
     authorization_key,
@@ -19,10 +20,17 @@ from blixard.services.backup.access import (
     check_local_node,
 )
 from blixard.services.base.context import CallContext
+from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import backup_resource, resource_of
+from blixard.services.problems.facts import Facts
+from blixard.services.problems.observations import Observer
+from blixard.services.problems.strays import survivor_advice
 from blixard.services.replication.recovery_points import backups_of, ranked_reply, search_backups
+from blixard.services.usage.gathering import Gatherer
+from blixard.state.vm.lost_disks import lost_disks
 
 _LIST_BACKUPS = "VmService/ListVmBackups"
+_DISK_CHECK_SECONDS = 2.0
 
 
 async def list_recovery_points(
@@ -31,7 +39,9 @@ async def list_recovery_points(
     """List the recovery points of a VM, or the backups of a VM that no longer exists."""
     check_local_node(ctx)
     node_ctx, tenants = ctx.node_ctx, ctx.call.principal.tenants
-    vm = node_ctx.state.vm(request.name)
+    if (vm := node_ctx.state.vm(request.name)) is not None and not lost_disks(vm):
+        await refresh_lost_disks(node_ctx.backup_ports, vm, _DISK_CHECK_SECONDS)
+        vm = node_ctx.state.vms.get(vm.uuid, vm)
     found = await search_backups(
         node_ctx,
         lambda label: label.name == request.name if vm is None else label.uuid == vm.uuid,
@@ -56,7 +66,25 @@ async def list_recovery_points(
             "the backups of another VM or cluster are not listed: see 'blixard vm backup list "
             f"{request.name}'"
         )
+    if vm is not None and lost_disks(vm) and (advice := await _find_survivor(node_ctx, vm)):
+        warnings.append(f"the list may lack the newest copy: {advice}")
     return ranked_reply(node_ctx, vm, found._replace(backups=allowed), warnings)
+
+
+async def _find_survivor(node_ctx: NodeContext, vm: VmRecord) -> str:
+    """Return how to get a lost disk back that has moved since a state backup; otherwise ''."""
+    requests = dict.fromkeys(node_ctx.state.members, r.GetNodeObservationsRequest())
+    replies = await Gatherer().ask_peers(node_ctx, requests)
+    replies[node_ctx.node] = await Observer().observe(node_ctx, "")
+    facts = Facts(
+        state=node_ctx.state,
+        node=node_ctx.node,
+        now_ms=node_ctx.now_ms(),
+        observations={node: reply for node, reply in replies.items() if reply is not None},
+    )
+    current = facts.state.vms.get(vm.uuid)
+    advice = "" if current is None else survivor_advice(facts, current)
+    return advice and facts.privileged(advice)
 
 
 def _allowed_backups(

@@ -149,7 +149,7 @@ class RestorePlan:
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
-        if old is not None:
+        if old is not None and fenced_vm is None:
             self.warnings += restores.survivor_warnings(old, names)
         if fenced_vm is not None:
             self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))

@@ -25,6 +25,7 @@ from blixard.model.replicated.records import Outcome
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB, Volume, VolumeRecord
+from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.jobs import track_restore
@@ -112,6 +113,8 @@ class VolumeRestoreService:
         steps: RestoreSteps,
     ) -> Volume:
         node_ctx, pool = ctx.node_ctx, stored_pool_name(request.pool)
+        if (attached_vm := node_ctx.state.vm_by_volume(request.volume)) is not None:
+            await refresh_lost_disks(node_ctx.backup_ports, attached_vm)
         if (lost := _lost_volume(node_ctx, request.volume)) is not None and not request.pool:
             pool = lost.location.pool
         if pool:

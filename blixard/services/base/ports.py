@@ -126,6 +126,7 @@ class GuestPorts:
     pending_changes: PendingChanges
     strays: StrayLoop
     pools: PoolAccess
+    find_lost_disks: Callable[[str], Awaitable[None]]
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off, once the control loop has finished its current step for the VM.

@@ -86,4 +86,18 @@ async def test_modules_replace_a_lost_disk_once(pair: Pair) -> None:
     assert contents(pair)["data"] == expected
     assert "is not lost" in await pair.run("vm recreate-disk db --yes", 1)
     await lose(pair, "data")
-    assert "db is stopped" in await pair.run("vm recreate-disk db --volume data --yes")
+    output = await pair.run("vm recreate-disk db --volume data --yes")
+    assert "volume data is replaced with a blank disk" in output
+    assert "db is stopped" in output
+
+
+async def test_unnoticed_loss_is_found_on_demand(pair: Pair) -> None:
+    vm = await pair.vm("db", "node2", disks=(DiskSpec(volume="data", size_mib=4),))
+    await pair.run("vm stop db")
+    await pair.run("vm backup create db")
+    layout = pair.layout("node2")
+    layout.volume(pair.first.state.volumes["data"].uuid).unlink()
+    await pair.run("vm backup restore-disk db --disk data --to data")
+    await pair.run("vm backup create db")
+    layout.vm(vm.uuid).disk.unlink()
+    assert "best recovery point: backup" in await pair.run("vm recovery-points db")

@@ -59,13 +59,14 @@ def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_p
     task = partial(result_of, endpoint=old.endpoint, pool="nas")
     for disk in task("orphaned_disk_info")["disks"]:
         name = "data" if disk["is_volume"] else "newer"
-        adopt = partial(task, "orphaned_disk", uuid=disk["uuid"], name=name)
+        adopt = partial(task, "orphaned_disk", uuid=disk["uuid"], name=name, memory="128MiB")
         assert [adopt(check=check)["changed"] for check in (True, False, False)] == [
             True,
             True,
             False,
         ]
     assert {name: site.read(old, name) for name in saved} == saved
+    assert blixard(old, "vm", "show", "newer")["spec"]["memory_mib"] == 128
     assert not problem(old, "orphaned_disks", "pool/nas")
     assert not problem(old, "vm_disk_lost", "vm/moved")
 
@@ -88,6 +89,14 @@ async def test_guest_on_the_wrong_node_is_reported(
     await pair.start_second()
     await until(reported, "the guest is found")
     assert "a guest of the VM runs on node2" in await pair.run("status", None)
+
+    await pair.run("vm stop web")
+    pair.layout("node1").vm(vm.uuid).disk.unlink()
+    await pair.run("vm start web", 1)
+    await pair.until(lambda state: state.vm("web").disk_damage)
+    listed = await pair.run("vm recovery-points web")
+    assert "may lack the newest copy: node node2 has a domain" in listed
+    assert "none is both reachable and good\n" in listed
 
 
 async def test_base_image_of_a_shared_disk_survives_its_host(pair: Pair) -> None:
