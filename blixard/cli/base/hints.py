@@ -125,7 +125,10 @@ _BY_REASON: dict[str, str] = {
     Reason.NODE_FULL: (
         "blixard node list shows each node's usage; blixard cluster placement sets the overcommit"
     ),
-    Reason.NODE_HAS_VMS: f"blixard node drain {{node}} --all migrates the VMs away; {_DATA_LOST}",
+    Reason.NODE_HAS_VMS: (
+        "blixard node drain {node} --all migrates the VMs away if the node is reachable; "
+        f"{_DATA_LOST}"
+    ),
     Reason.NO_DIRECT_PATH: "blixard cluster status lists the nodes without a direct TCP path",
     Reason.FORCE_REQUIRED: "--force overrides this check",
     Reason.OFFLINE_ONLY: (

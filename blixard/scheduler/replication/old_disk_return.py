@@ -32,6 +32,7 @@ from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.recovery_points import recorded_points
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.verification import corrupt_disks
 
 
 class ReturnPlan(NamedTuple):
@@ -135,6 +136,8 @@ def _data_risks(
 
 def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) -> Iterator[str]:
     attached = {disk.volume for disk in vm.spec.disks}
+    if rollback := _intact_disks_note(vm, pools):
+        yield rollback
     for name in sorted(attached - pools.keys()):
         yield f"volume {name} is not in the old disk: the volume is detached and stays on {vm.node}"
     for name in sorted(pools.keys() - attached - {ROOT}):
@@ -144,10 +147,24 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
         yield f"a return does not include snapshots: the VM loses {names}"
 
 
-def return_advice(state: ClusterState, vm: VmRecord, disk_loss: str = "") -> str:
+def _intact_disks_note(vm: VmRecord, pools: dict[str, str]) -> str:
+    """Name the intact disks that a return replaces along with the lost or damaged disks."""
+    damaged = {damage.volume for damage in known_damage(vm)}
+    intact = [
+        f"the intact volume {name}" if name else "the intact root disk"
+        for name in (ROOT, *(disk.volume for disk in vm.spec.disks))
+        if damaged and name in pools and name not in damaged
+    ]
+    return f"the return also rolls back {' and '.join(intact)}" if intact else ""
+
+
+def return_advice(
+    state: ClusterState, vm: VmRecord, disk_loss: str = "", *, as_last_resort: bool = False
+) -> str:
     """Return the advice to use an old disk, if that is the best copy on the nodes; otherwise ''.
 
     :param disk_loss: the loss that the VM's node has reported, which the state may not show.
+    :param as_last_resort: also advise a return that rolls back disks which a restore would keep.
     """
     host_is_off = bool(unreachable_reason(state, vm.node))
     has_failed_promotion = vm.recovering and vm.report.state is VmState.FAILED
@@ -160,13 +177,23 @@ def return_advice(state: ClusterState, vm: VmRecord, disk_loss: str = "") -> str
         return ""
     if any(_data_risks(state, vm, state.old_disks[best.id], disk_loss)):
         return ""
+    pools = disk_pools(state, state.old_disks[best.id])
+    if not host_is_off and any(damage.volume not in pools for damage in known_damage(vm)):
+        return ""
+    rollback = "" if host_is_off else _intact_disks_note(vm, pools)
+    # A failover would roll back all disks too. After the promotion of a corrupt replica, the old
+    # disk has writes that even the intact disks lack.
+    if rollback and not (as_last_resort or vm.has_copy or corrupt_disks(vm)):
+        return ""
+    if disk_loss and vm.spec.disks and not known_damage(vm):
+        rollback = "the return also rolls back any disks that are intact"
     try:
         body, _ = plan_return(state, vm, best.id, host_is_off=host_is_off, force=True)
     except BlixardError:
         return ""
     flags = (" --host-is-off" if host_is_off else "") + (" --force" if body.forced else "")
+    target = describe_point(best) + (f" ({rollback})" if rollback else "")
     return (
         f"run 'blixard vm recover {vm.name} --old-disk {best.id}{flags}' to return to "
-        f"{describe_point(best)}, unless 'blixard vm recovery-points {vm.name}' "
-        "shows a better backup"
+        f"{target}, unless 'blixard vm recovery-points {vm.name}' shows a better backup"
     )

@@ -19,7 +19,10 @@ from blixard.scheduler.placement import replica_warnings
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.reachability import with_probed_reachability
-from blixard.services.replication.last_copies import check_before_removal
+from blixard.services.replication.last_copies import (
+    check_before_removal,
+    check_lost_node_has_no_vms,
+)
 from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState
 
@@ -92,6 +95,7 @@ class MemberService:
         """
         if ctx.stored_outcome() is None and not request.data_lost:
             await check_before_removal(ctx.node_ctx, request.name)
+            check_lost_node_has_no_vms(ctx.node_ctx.state, request.name)
         if ctx.stored_outcome() is None and request.name in ctx.node_ctx.state.members:
             await self._demote_for_removal(ctx, request)
 

@@ -13,6 +13,7 @@ from blixard.services.problems.facts import Facts
 from blixard.services.problems.strays import survivor_advice
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
+from blixard.state.replication.old_disk_contents import disk_pools
 from blixard.state.replication.recovery_points import recorded_points
 from blixard.state.vm.lost_disks import lost_disks
 
@@ -53,10 +54,28 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)
     if advice := return_advice(facts.state, vm):
-        return facts.privileged(advice)
+        alternative = "" if vm.has_copy else f". Alternatively, {_restore_advice(vm)}"
+        return facts.privileged(advice + alternative)
     if vm.has_copy:
-        nodes = join_names([replica.node for replica in vm.kept_standbys if replica.is_whole])
-        return facts.privileged(f"bring back {nodes}, and then fail over to the replica")
+        return vm_remedies.for_damaged_disk(facts, vm)
+    remedy = _restore_advice(vm)
+    if last_resort := vm_remedies.last_resort(facts, vm):
+        return remedy + last_resort
+    if best is not None and _has_lost_disks(facts, vm, best.id):
+        return (
+            f"old disk {best.id} may be the newest copy: see "
+            f"'blixard vm recovery-points {vm.name}'. Otherwise, {remedy}"
+        )
+    return f"{remedy}. Without any copy, vm recreate-disk gives the VM a blank disk"
+
+
+def _has_lost_disks(facts: Facts, vm: VmRecord, old_disk: str) -> bool:
+    """Return whether an old disk has a copy of any disk that the VM has lost."""
+    kept = disk_pools(facts.state, facts.state.old_disks[old_disk])
+    return any(name in kept for name in lost_disks(vm))
+
+
+def _restore_advice(vm: VmRecord) -> str:
     lost, restore = lost_disks(vm), f"blixard vm backup restore {vm.name} --replace"
     commands = [restore]
     if len(lost) <= len(vm.spec.disks):
@@ -66,13 +85,7 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
             else f"{restore} --keep-volumes"
             for name in reversed(lost)
         ]
-    remedy = "if the VM has a backup, run " + " and ".join(f"'{line}'" for line in commands)
-    if best is not None:
-        return (
-            f"old disk {best.id} may be the newest copy: see "
-            f"'blixard vm recovery-points {vm.name}'. Otherwise, {remedy}"
-        )
-    return f"{remedy}. Without any copy, vm recreate-disk gives the VM a blank disk"
+    return "if the VM has a backup, run " + " and ".join(f"'{line}'" for line in commands)
 
 
 def unavailable_images(facts: Facts, vm: VmRecord) -> list[str]:

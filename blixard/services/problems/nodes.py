@@ -11,6 +11,7 @@ from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.storage import describe_low_space
+from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
@@ -57,6 +58,24 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
                     f"check the power and the network of {name}, and run 'blixard doctor' there"
                 ),
             )
+
+
+def not_joined(facts: Facts) -> Iterator[Problem]:
+    """Report the nodes that a recovery or a state restore has dropped from the members."""
+    state = facts.state
+    if state.is_rehearsal or not state.removed_members:
+        return
+    for name in set(state.nodes).difference(state.members, (m.name for m in facts.members)):
+        vms = [vm.name for vm in state.vms_on(name)]
+        yield _problem(
+            name,
+            ProblemKind.NODE_UNREACHABLE,
+            Severity.WARNING,
+            summary=f"node {name} has not joined again since the cluster was recovered",
+            detail=f"the node has the VMs {join_names(vms)}" if vms else "",
+            remedy=f"join the host again under the name {name}. If the host is lost, recover its "
+            "VMs and remove the node: see docs/operations/disaster-recovery.md",
+        )
 
 
 def unhealthy(facts: Facts) -> Iterator[Problem]:

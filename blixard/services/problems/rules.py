@@ -50,6 +50,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
 """The rules whose findings and remedies hold without quorum."""
 _STATE_RULES: tuple[_Rule, ...] = (
     divergence.diverged_states,
+    nodes.not_joined,
     nodes.unhealthy,
     nodes.low_disks,
     nodes.low_memory,

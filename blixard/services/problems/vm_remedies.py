@@ -48,6 +48,8 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
     advice, restore = return_advice(facts.state, vm), damaged_disks_advice(facts.state, vm)
+    if advice and restore:
+        advice += f". Alternatively, {restore}"
     if corrupt_disks(vm):
         return facts.privileged(corruption_remedy(vm, advice or restore))
     if advice:
@@ -55,7 +57,7 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     if command := _recover_command(facts, vm, host_is_off=False):
         return facts.privileged(f"fail over to the replica with '{command}'")
     if restore:
-        return restore
+        return restore + last_resort(facts, vm)
     # A restore would discard the replica, which is usually newer than the backups.
     nodes = [replica.node for replica in vm.kept_standbys if replica.is_whole]
     if all(unreachable_since(facts.state, node) for node in nodes):
@@ -64,6 +66,12 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
         )
     obstacle = _failover_obstacle(facts, vm, host_is_off=False)
     return facts.privileged(f"fail over to the replica{obstacle}")
+
+
+def last_resort(facts: Facts, vm: VmRecord) -> str:
+    """Return a sentence to follow the advice to restore, if the VM can return to an old disk."""
+    advice = return_advice(facts.state, vm, as_last_resort=True)
+    return advice and f". As a last resort, {facts.privileged(advice)}"
 
 
 def for_down_guest(facts: Facts, vm: VmRecord) -> str:

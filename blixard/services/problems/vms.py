@@ -142,8 +142,10 @@ def _outage(facts: Facts, vm: VmRecord) -> _Explanation:
     if vm.current_handover or (vm.recovering and not (fault or has_failed)):
         return _Explanation("is failing over", vm.report.message, wait)
     predicate = "has failed" if has_failed else f"cannot run on node {vm.node}"
-    remedy = loss_remedy if lost_disks(vm) else remedies.for_down_guest
-    return _Explanation(predicate, fault or vm.report.message, remedy(facts, vm))
+    if lost_disks(vm):  # The VM's own message only refers to this problem's remedy.
+        detail = fault or describe_damage(known_damage(vm))
+        return _Explanation(predicate, detail, loss_remedy(facts, vm))
+    return _Explanation(predicate, fault or vm.report.message, remedies.for_down_guest(facts, vm))
 
 
 def _lagging(facts: Facts, vm: VmRecord) -> _Explanation:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.recovery_point import PointKind, RecoveryPoint
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState
@@ -15,6 +15,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.disk_checks import lost_disks
 from blixard.services.replication.recovery_points import check_deletion
 from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
 from blixard.state.nodes import removal
 from blixard.state.replication.last_copies import (
     has_equal_replica,
@@ -89,6 +90,27 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
     vms += [vm for vm in vms_with_fallback_on(state, node) if vm not in vms]
     await asyncio.gather(*(check(vm) for vm in vms if vm.name not in doubts))
     _raise_if_in_doubt(state, node, doubts)
+
+
+def check_lost_node_has_no_vms(state: ClusterState, node: str) -> None:
+    """Refuse to remove a lost node with the data of VMs, and advise their recovery.
+
+    The rule of the log refuses too, but advises a deletion, which would discard the VMs' replicas.
+    """
+    is_lost = unreachable_since(state, node) or node not in state.members
+    if (
+        is_lost
+        and state.vms_by_node.get(node)
+        and (data := removal.describe_data_loss(state, node))
+    ):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"only {node} has {data}. Bring the node back, or power off its host and fail over or "
+            "restore each VM that you need: see 'blixard status' and "
+            "docs/operations/disaster-recovery.md. Only then confirm that the data is lost",
+            field="data_lost",
+            reason=Reason.NODE_HAS_VMS,
+        )
 
 
 def check_before_leaving(state: ClusterState, node: str) -> None:

@@ -24,6 +24,7 @@ from blixard.state.vm.verification import corrupt_disks
 from tests.daemon.replication.test_failover_and_restore import Pair, detect_failure_quickly, pair
 from tests.daemon.replication.test_failover_verification import lose_disk_and_damage_replica
 from tests.replication.test_verify import flip_in
+from tests.support.remedies import advised_commands
 
 __all__ = ["pair"]
 pytestmark = [pytest.mark.slow, pytest.mark.long]
@@ -129,6 +130,28 @@ async def test_advice_for_a_corrupt_replica_returns_to_the_intact_disk(
     assert "was damaged" in await pair.run(f"vm recover web1 --old-disk {damaged.id}", 1)
 
 
+async def test_advice_for_a_lost_root_disk_keeps_the_intact_volume(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await fail_over(pair, monkeypatch)
+    await pair.run("vm update web1 --copies 0")
+    await pair.until(lambda state: not state.vm("web1").standbys)
+    saved = write(pair, b"in the backup")
+    await pair.run("vm backup create web1")
+    newest = write(pair, b"after the backup")
+    await pair.run("vm stop web1")
+    files(pair)[0].unlink()
+    await pair.run("vm start web1", 1)
+    await pair.until(lambda state: state.vm("web1").disk_damage)
+
+    advice = await remedy(pair, ProblemKind.VM_DISK_LOST)
+    restore, recover, _ = map(" ".join, advised_commands(advice))
+    assert "rolls back the intact volume data" in advice
+    assert "rolls back the intact volume data" in await pair.run(f"{recover} --dry-run")
+    await pair.run(f"{restore} --yes")
+    assert data(pair) == [saved[0], newest[1]]
+
+
 @pytest.mark.parametrize("decision", ["advice", "removal", "deletion"])
 async def test_old_disk_is_the_only_copy_after_the_new_node_dies(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, decision: str
@@ -157,7 +180,10 @@ async def test_old_disk_is_the_only_copy_after_the_new_node_dies(
         assert "may still be running" in await pair.run(command.replace("--host-is-off", ""), 1)
         await pair.run(command)
     else:
-        assert f"old disk {only.id} on node1" in await pair.run("cluster remove node2 --yes", 1)
+        refusal = await pair.run("cluster remove node2 --yes", 1)
+        assert f"old disk {only.id} on node1" in refusal
+        assert "fail over or restore" in refusal
+        assert "delete them" not in refusal
         await pair.run("cluster remove node2 --data-lost --yes")
         await pair.client.wait_vm("web1", [WaitCondition.STOPPED])
     assert (record(pair).node, data(pair)) == ("node1", newest)

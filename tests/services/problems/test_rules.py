@@ -46,6 +46,7 @@ from blixard.services.problems.certificates import DAY_MS
 from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.services.problems.rules import RESTORE_QUORUM, truncate
 from blixard.services.problems.service import LIST_METHODS
+from blixard.state.nodes.force_new_cluster import with_single_member
 from tests.cli.test_conventions import parse
 from tests.scheduler.placement.test_platform import OLD
 from tests.services.problems.world import RELAY, World
@@ -152,6 +153,11 @@ def cordon(node: str) -> Step:
     return put("cordons", node, CordonRecord(node=node))
 
 
+def recover_on_n1(world: World) -> None:
+    world.state, world.names = with_single_member(world.state, "n1", 1), world.names[:1]
+    world.observations = {"n1": world.observations["n1"]}
+
+
 def old_disk(**fields: Any) -> Step:
     record = OldDiskRecord(id="1a", vm="web", name="web", node="n3", at_ms=1, paths=("/a",))
     return put("old_disks", "1a", replace(record, **fields))
@@ -189,6 +195,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("no_quorum", "cluster", "start the unreachable voters", [lose_quorum]),
     ("node_unreachable", "node/n2", "blixard doctor", [lose_quorum]),
     ("node_unreachable", "node/n2", "blixard doctor", [lose("n2")]),
+    ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
     ("node_disk_low", "node/n2", "vm list",
@@ -230,6 +237,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("ha_vm_unprotected", "vm/web", "wait for the verification", [verification(), DISARMED]),
     ("vm_disk_damaged", "vm/web", "accept the damage", [CORRUPT]),
     ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), CORRUPT]),
+    ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), lose_root_disk]),
     ("vm_down", "vm/web", "make the pool available",
      [without_ha, on_pool, lambda world: world.add_pool(problem="gone")]),
     ("vm_unreachable", "vm/web", "web --host-is-off', which loses", [without_ha, lose("n1")]),

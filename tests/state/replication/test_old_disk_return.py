@@ -12,6 +12,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.records import Restoring
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
@@ -88,6 +89,20 @@ def test_risk_to_data_needs_force_and_is_never_advised(stranded: ClusterState) -
         assert caught.value.reason == Reason.FORCE_REQUIRED
         assert risk in str(plan(risky, force=True).summary.notes)
         assert not return_advice(risky, risky.vms[VM])
+
+
+def test_advice_spares_intact_disks_and_brings_the_lost_disk_back(stranded: ClusterState) -> None:
+    def advice(state: ClusterState, *lost: str, as_last_resort: bool = False) -> str:
+        damage = tuple(DiskDamageRecord(volume=name, problem=MISSING) for name in lost)
+        state = with_vm(told(state, replace(SILENT, node="n3", silent=False)), disk_damage=damage)
+        return return_advice(state, state.vms[VM], as_last_resort=as_last_resort)
+
+    assert "--old-disk" in advice(stranded, "", "data")
+    assert not advice(stranded, "data")
+    assert "rolls back the intact root disk" in advice(stranded, "data", as_last_resort=True)
+    root, _ = stranded.old_disks[key_of(stranded)].paths
+    only_root = with_old_disk(stranded, paths=(root,), volumes={})
+    assert not advice(only_root, "data", as_last_resort=True)
 
 
 def test_old_disk_of_an_earlier_version_is_usable(stranded: ClusterState) -> None:
