@@ -21,7 +21,7 @@ from blixard.model.requests import (
     ImageTransfer,
 )
 from blixard.model.syntax.sizes import format_bytes, format_mib
-from blixard.model.vm import Autostart, DiskSpec, NicSpec, Vm, VmSpec
+from blixard.model.vm import Autostart, DiskSpec, NicSpec, SnapshotState, Vm, VmSnapshot, VmSpec
 from blixard.model.vm_fields import SETTINGS, Kind
 
 _SETTINGS_WITH_OWN_ROW = {
@@ -101,7 +101,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             *(("pending change", change.message) for change in status.pending_changes),
             ("reboot needed", "yes" if status.reboot_required else ""),
-            ("snapshots", ", ".join(snapshot.name for snapshot in vm.snapshots)),
+            ("snapshots", ", ".join(map(_snapshot_label, vm.snapshots))),
             ("reverting to", vm.reverting_to),
             ("uuid", vm.uuid),
             ("created", format_time(vm.created_at_ms) if exists else ""),
@@ -357,3 +357,7 @@ def _disk_note(vm: Vm) -> str:
     if vm.status.root_disk_lost or vm.status.lost_volumes:
         return " (disk lost)"
     return " (disk damaged)" if vm.status.disk_damage else ""
+
+
+def _snapshot_label(snapshot: VmSnapshot) -> str:
+    return f"{snapshot.name} (failed)" if snapshot.state is SnapshotState.FAILED else snapshot.name

@@ -159,7 +159,7 @@ async def discard(
         blixard vm discard web1
     """
     await session.client.discard_foreign_domain(domain)
-    session.print_status(f"{domain} is deleted")
+    session.print_status(f"the leftovers of {domain} on this host are deleted")
 
 
 def _table(domains: tuple[ForeignDomain, ...]) -> str:

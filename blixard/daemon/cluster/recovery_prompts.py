@@ -18,15 +18,21 @@ from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys
 from blixard.daemon.cluster.witness import joined_as_witness
 from blixard.model.errors import BlixardError
 
-_WARNING = (
-    "{name} will become the only voter of cluster {cluster}.\nIts log ends with entry {index} of "
-    "term {term}; the newest change is from {newest}.\nChanges that only other nodes have will be "
-    "lost. Recover the node with the highest term and, among\nthose, the highest "
-    "entry.\n{others}Stop all surviving nodes now. Afterwards they join again under their old "
+_ONLY_VOTER = "{name} will become the only voter of cluster {cluster}.\n"
+_OTHER_NODES = (
+    "{others}Stop all surviving nodes now. Afterwards they join again under their old "
     "names and get their\nVMs back: see docs/operations/disaster-recovery.md."
 )
+_WARNING = (
+    _ONLY_VOTER + "Its log ends with entry {index} of term {term}; the newest change is from "
+    "{newest}.\nChanges that only other nodes have will be lost. Recover the node with the highest "
+    "term and, among\nthose, the highest entry.\n" + _OTHER_NODES
+)
 _RESTORE_WARNING = (
-    "\nAll API tokens will be revoked, because the backup does not include later revocations.\n"
+    _ONLY_VOTER + "The newest change in the backup is from {newest}. Later changes will be lost.\n"
+    "If any node still has its log, 'blixardd --recover' on that node keeps them.\n"
+    + _OTHER_NODES
+    + "\nAll API tokens will be revoked, because the backup does not include later revocations.\n"
     "Backup schedules, off-site copies, pruning and cleanup will be paused until you run\n"
     "'blixard cluster recovery resume'."
 )
@@ -82,11 +88,11 @@ def run_recovery(
     return 0
 
 
-def recovery_warning(recovery: PreparedRecovery) -> str:
+def recovery_warning(recovery: PreparedRecovery, template: str = _WARNING) -> str:
     """Return the warning that the operator reads before confirming."""
     dropped = ", ".join(recovery.dropped_members)
     newest = datetime.fromtimestamp(recovery.state.clock_ms / 1000, UTC)
-    return _WARNING.format(
+    return template.format(
         name=recovery.node,
         cluster=recovery.identity.cluster_id,
         index=recovery.last_entry.index,
@@ -99,7 +105,7 @@ def recovery_warning(recovery: PreparedRecovery) -> str:
 def _restore_warning(recovery: PreparedRecovery) -> str:
     if recovery.state.is_rehearsal:
         return _REHEARSAL_WARNING.format(name=recovery.node, cluster=recovery.identity.cluster_id)
-    return recovery_warning(recovery) + _RESTORE_WARNING
+    return recovery_warning(recovery, _RESTORE_WARNING)
 
 
 def _confirm() -> bool:

@@ -38,5 +38,5 @@ def install_configuration() -> None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"cannot write {CONFIGURATION} for secure mode ({error.strerror}): install "
-            "ceph-common, and then run 'systemctl restart blixardd'",
+            "ceph-common if it is missing, and then run 'systemctl restart blixardd'",
         ) from error

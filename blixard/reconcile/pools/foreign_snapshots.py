@@ -27,6 +27,8 @@ async def refuse_foreign_snapshots(
     disks: Iterable[StoredDisk],
     operation: str,
     is_at_risk: Callable[[str], bool] = lambda name: True,
+    *,
+    remedy: str = "",
 ) -> None:
     """Raise FAILED_PRECONDITION if `operation` would destroy a snapshot of one of the disks."""
     for disk in disks:
@@ -39,8 +41,8 @@ async def refuse_foreign_snapshots(
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{operation} would destroy snapshots of {disk.description} that were taken "
-                f"outside Blixard ({', '.join(names[:_NAMES_SHOWN])}{more}): remove them from "
-                f"{path} first",
+                f"outside Blixard ({', '.join(names[:_NAMES_SHOWN])}{more}): "
+                + (remedy or f"remove them from {path} first"),
             )
 
 
@@ -61,7 +63,12 @@ async def claim_snapshot_name(
     with file_errors(f"updating {note}"):
         if not await in_thread(lambda: note.exists() and note.read_bytes() == claim):
             await refuse_foreign_snapshots(
-                backend, paths, disks, "using this name", lambda name: name == snapshot.name
+                backend,
+                paths,
+                disks,
+                "using this name",
+                lambda name: name == snapshot.name,
+                remedy="delete the VM's failed snapshot, and choose another name",
             )
             await in_thread(partial(write_private, note, claim))
         yield

@@ -13,6 +13,7 @@ do_ceph() {
     step "[2/2]" "hosts" "$STATE/log/ceph-2-hosts.log" prepare_hosts_for_ceph
     echo
     echo "Administer Ceph with: ceph --conf $STATE/ceph/ceph.conf status"
+    echo "Before you create a pool with --ceph-secure, restart blixardd on each host."
     echo "Next: $SELF ssh node1 blixard pool create ceph --driver rbd --ceph-monitor $(ceph_monitor)" \
         "--ceph-pool $CEPH_POOL --ceph-user $CEPH_POOL --ceph-key-file $CEPH_KEY_FILE"
 }

@@ -47,7 +47,8 @@ async def test_orphaned_domain_is_listed_and_discarded(run: Run, cluster: ApiNod
     cluster.answer("DiscardForeignDomain", r.DiscardForeignDomainReply())
     assert (await run("vm", "adopt", "--list")).out.endswith("can be adopted; left over\n")
     assert (await run("vm", "discard", "web1")).code == 2, "there is no terminal to confirm on"
-    assert (await run("vm", "discard", "web1", "--yes")).out == "web1 is deleted\n"
+    discarded = await run("vm", "discard", "web1", "--yes")
+    assert discarded.out == "the leftovers of web1 on this host are deleted\n"
     assert cluster.calls[-1].request == r.DiscardForeignDomainRequest(domain="web1")
 
 

@@ -131,6 +131,13 @@ async def test_failed_snapshot_is_an_error(run: Run, cluster: ApiNode) -> None:
     assert "no space left" in result.err
 
 
+async def test_vm_details_mark_a_failed_snapshot(run: Run, cluster: ApiNode) -> None:
+    full = BlixardError(Code.RESOURCE_EXHAUSTED, "no space left")
+    cluster.node.fail = lambda operation, uuid: full if operation == "snapshot_create" else None
+    assert (await run(*TAKE)).code == 1
+    assert " clean (failed)\n" in (await run("vm", "show", "web1")).out
+
+
 async def test_every_command_has_an_example(run: Run) -> None:
     for action in ("create", "list", "delete", "revert"):
         result = await run(*SNAPSHOT, action, "--help")

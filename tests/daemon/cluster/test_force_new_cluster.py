@@ -156,7 +156,9 @@ async def test_state_backup_is_restored_with_and_without_an_existing_log(
     new = tmp_path / "new"
     new.mkdir()
     for root, number in ((new, 1), (survivor, 1)):
+        capsys.readouterr()
         assert run_recovery(settings(root), file, yes=True) == 0
+        assert "The newest change in the backup" in capsys.readouterr().err
         async with single_voter(root) as (engine, machine):
             assert engine.status().node == number
             assert machine.state.tokens["t"].revoked, (
