@@ -83,7 +83,7 @@ async def test_reinstalled_host_needs_no_image_and_gets_the_boot_state(
     )
     (host.root.parent / "tiny").unlink()
     for method in ("hold", "fetch_if_missing"):
-        monkeypatch.delattr(f"tests.support.clusters.in_process_hosts.FakeImages.{method}")
+        monkeypatch.setattr(f"tests.support.clusters.in_process_hosts.FakeImages.{method}", None)
     async with host.vm_locks.lock(uuid):
         await host.backend.undefine(uuid, str(files.directory))
     assert await start(hosts, uuid) is VmState.RUNNING
