@@ -19,9 +19,11 @@ from msgspec.structs import fields, replace
 
 from blixard.config.settings import Settings
 from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.model.pool import PoolSpec
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import VmSpec
 from blixard.model.vm_fields import BY_NAME
+from blixard.services.playbook.options import spec_options
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.requirements import fencing_blocker
 from tests.collection import test_rolling_migration_live as live
@@ -34,6 +36,8 @@ from tests.support.programs.daemon import scratch_directory
 
 pytestmark = pytest.mark.slow
 
+CEPH_OPTIONS = {"ceph_data_pool": "data", "ceph_namespace": "team", "ceph_secure": True}
+"""The settings that the site omits, because they need a prepared Ceph cluster or host."""
 NOT_SETTINGS = {
     "PoolRecord": "id revision reports verified ceph_key",
     "NetworkRecord": "number revision",
@@ -102,6 +106,7 @@ def all_settings(state: ClusterState) -> Iterator[tuple[str, str, object, bool]]
 
 def unused_settings(state: ClusterState) -> set[str]:
     found = {(name, is_set) for _, name, _, is_set in all_settings(state)}
+    found |= {(f"PoolSpec.{name}", True) for name in CEPH_OPTIONS}
     return {name for name, _ in found if (name, True) not in found}
 
 
@@ -178,3 +183,7 @@ async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluste
     async with empty_cluster(tmp_path) as cluster:
         assert await asyncio.to_thread(rebuild, cluster) == original
     await asyncio.to_thread(lint, playbook)
+
+
+def test_the_optional_ceph_settings_are_exported() -> None:
+    assert spec_options(replace(PoolSpec(), **CEPH_OPTIONS)).items() >= CEPH_OPTIONS.items()

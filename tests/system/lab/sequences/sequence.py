@@ -45,7 +45,6 @@ KINDS: tuple[type[Step], ...] = (
     copies.BackUp,
     copies.Restore,
     copies.RestoreInPlace,
-    copies.LoseRootDisk,
     copies.Replicate,
     migrations.Migrate,
     migrations.CancelMigration,
@@ -57,6 +56,7 @@ KINDS: tuple[type[Step], ...] = (
 LONG_KINDS: tuple[type[Step], ...] = (
     backup_operations.CancelBackup,
     backup_operations.Drill,
+    copies.LoseRootDisk,
     failures.ReturnToOldDisk,
     state_restore.RestoreState,
 )
