@@ -227,7 +227,7 @@ async def test_a_failover_names_a_newer_backup_and_does_not_wait_for_a_hung_stor
     async def hangs(*_: object, **__: object) -> None:
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(newer_backups, "list_backups", hangs)
+    monkeypatch.setattr("blixard.backups.store_handle.StoreHandle.run", hangs)
     monkeypatch.setattr(newer_backups, "LOOKUP_SECONDS", 0.01)
     assert "web is running on node1" in await pair.run("vm recover web")
 
