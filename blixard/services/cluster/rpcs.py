@@ -25,7 +25,7 @@ from blixard.services.cluster.transports import get_transport_status
 from blixard.services.validation import bmc as bmc_checks
 from blixard.services.validation import join as join_checks
 from blixard.services.validation import placement as placement_checks
-from blixard.services.validation.fields import DAY_SECONDS, NAME, SECRET, required, seconds
+from blixard.services.validation.fields import DAY_SECONDS, NAME, SECRET, SIZE, required, seconds
 
 ENROLMENT_SECONDS_MAX = 30 * DAY_SECONDS
 ENROLMENT_USES_MAX = 1000
@@ -137,7 +137,11 @@ RPCS = (
         {**NAME, "source": VM_NAME},
         level=STATE_CHECK_LEVEL,
     ),
-    Rpc(r.ReadStateRequest, bound(ResyncService, lambda s: s.read_state)),
+    Rpc(
+        r.ReadStateRequest,
+        bound(ResyncService, lambda s: s.read_state),
+        {"index": SIZE, "offset": SIZE},
+    ),
     Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _OPTIONAL_MEMBER),
     Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _OPTIONAL_MEMBER),
     Rpc(r.GetTransportStatusRequest, get_transport_status, _OPTIONAL_MEMBER),
