@@ -270,7 +270,7 @@ def request_for(method: Method, name: str) -> Value:
     if method.name == "CopyToVm":
         values["path"] = "/a/b"
     if "spec" in fields:
-        image = "" if method.name == "AdoptVm" else "common"
+        image = "" if method.name in {"AdoptVm", "AdoptDisk"} else "common"
         values["spec"] = VmSpec(name=name, image=image)
     values |= {key: name for key in ("name", "vm_name") if key in fields}
     if "tenant" in fields and method.service == "QuotaService":
