@@ -145,12 +145,15 @@ class _Drill:
             result = replace(self._result, message=str(failure)[:MESSAGE_MAX])
         else:
             result = replace(self._result, passed=True)
+        # The next step deletes the VM, whose record can disappear before its volumes do.
+        vm = self._node_ctx.state.vm(temporary_name(run.id))
+        volumes = [] if vm is None else [disk.volume for disk in vm.spec.disks]
         await run.advance(OperationState.COMPLETING, "removing the temporary VM", result)
         try:
             await save_finding(self._node_ctx.backups, self._backup, drill_finding(result))
         except BlixardError as error:
             run.notes = (f"the result is not saved in the backup store: {error.message}",)
-        await self._wait_for_removal(temporary_name(run.id))
+        await self._wait_for_removal(temporary_name(run.id), volumes)
         if not result.passed:
             raise BlixardError(Code.FAILED_PRECONDITION, result.message)
 
@@ -235,10 +238,8 @@ class _Drill:
         if (vm := self._node_ctx.state.vm(name)) is None or vm.deleting:
             raise BlixardError(Code.NOT_FOUND, f"the temporary VM {name} was deleted")
 
-    async def _wait_for_removal(self, name: str) -> None:
+    async def _wait_for_removal(self, name: str, volumes: list[str]) -> None:
         node_ctx = self._node_ctx
-        vm = node_ctx.state.vm(name)
-        volumes = () if vm is None else [disk.volume for disk in vm.spec.disks]
         with suppress(TimeoutError):
             async with asyncio.timeout(REMOVAL_WAIT_SECONDS):
                 async for _ in node_ctx.consensus.watch():
