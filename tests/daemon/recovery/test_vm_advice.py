@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.replication import promotion
+from blixard.state.ha.requirements import fencing_blocker
 from blixard.state.pools.orphans import is_misplaced
 from tests.replication.test_verify import flip_in
 from tests.support.clusters.operated import OperatedCluster, read_text
@@ -233,6 +234,7 @@ async def test_highly_available_vm_is_protected_again(cluster: OperatedCluster) 
     await cluster.add_hosts("node2", "node3", role=MemberRole.VOTER)
     data = await cluster.add_vm("web", node="node3")
     await cluster.replicate("web")
+    await cluster.until(lambda: not fencing_blocker(cluster.state, "node3"))  # the first lease
     await cluster.run("vm update web --ha restart --max-loss 3h")
     await cluster.run("cluster ha disarm")
     await cluster.until(lambda: not cluster.vm("web").is_armed)
