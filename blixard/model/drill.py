@@ -6,10 +6,18 @@ guest boots, and removes the VM.
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Sequence
+
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 DRILLS_LEVEL = 20
 """Feature level from which the state stores restore drills and their results."""
+DRILL_CHECKS_LEVEL = 21
+"""Feature level from which a drill's result records the checks that the backup has passed."""
+PASSED_CHECKS_MAX = 16
 DEFAULT_TIMEOUT_SECONDS = 300
 TIMEOUT_SECONDS_MAX = 6 * 3600
 
@@ -19,6 +27,7 @@ class DrillResult(Value, frozen=True):
 
     `message` says why the drill failed; '' if it passed. `restore_ms` is how long the disks took to
     restore. `boot_ms` is how long the guest then took to become ready; 0 if it never did.
+    `passed_checks` has the `check_digests` of the backup's drills since its last failed drill.
     """
 
     backup: str = ""
@@ -29,6 +38,15 @@ class DrillResult(Value, frozen=True):
     restore_ms: int = 0
     boot_ms: int = 0
     operation: str = ""
+    passed_checks: tuple[str, ...] | UnsetType = UNSET
+
+
+def check_digests(console_text: str, command: Sequence[str]) -> list[str]:
+    """Return a digest of each given check. Results hold digests, because a command can be long."""
+    checks = (("console_text", console_text), ("command", "\0".join(command)))
+    return [
+        hashlib.sha256(f"{name}={text}".encode()).hexdigest()[:16] for name, text in checks if text
+    ]
 
 
 class DrillSchedule(Value, frozen=True):

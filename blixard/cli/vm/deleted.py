@@ -17,6 +17,7 @@ from blixard.cli.views.records import format_time, vm_line
 from blixard.client.calls.base import present
 from blixard.model.deleted_vm import DeletedVm
 from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.parse import short_retention_warnings
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import WaitCondition
 
@@ -49,6 +50,8 @@ async def retention(
     """
     client = session.client
     reply = await (client.vm_retention() if keep is None else client.set_vm_retention(keep))
+    for warning in short_retention_warnings(keep or 0):
+        session.print_note(f"blixard: warning: {warning}")
     fate = f"retained for {roughly(reply.seconds)}" if reply.seconds else "not retained"
     session.show(reply, lambda: f"deleted VMs are {fate}\n")
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.drill import DrillSchedule
+from blixard.model.drill import DRILL_CHECKS_LEVEL, PASSED_CHECKS_MAX, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.operation import OperationKind
 from blixard.model.placement import PlacementSpec
@@ -104,3 +104,20 @@ def _is_due(state: ClusterState, due: DueDrill, backup_ms: int) -> bool:
         return False
     interval_ms = due.drill.every_seconds * 1000 * (1 - INTERVAL_TOLERANCE)
     return not results[-1].passed or abs(backup_ms - results[-1].at_ms) >= interval_ms
+
+
+def passed_result(
+    state: ClusterState, vm: str, result: DrillResult, checks: list[str]
+) -> DrillResult:
+    """Return `result` as passed, with `checks` and the checks that its backup has passed before."""
+    if state.level < DRILL_CHECKS_LEVEL:
+        return replace(result, passed=True)
+    earlier = [
+        check
+        for old in results_of(state, vm)
+        if (old.store, old.backup) == (result.store, result.backup)
+        for check in old.passed_checks or ()
+        if check not in checks
+    ]
+    latest = (*earlier, *checks)[-PASSED_CHECKS_MAX:]
+    return replace(result, passed=True, passed_checks=latest or UNSET)

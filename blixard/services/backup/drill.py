@@ -20,7 +20,13 @@ from blixard.hypervisor.contract.agent import GuestCommand, GuestExit
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.backup_findings import drill_finding
-from blixard.model.drill import DEFAULT_TIMEOUT_SECONDS, DRILLS_LEVEL, DrillOrigin, DrillResult
+from blixard.model.drill import (
+    DEFAULT_TIMEOUT_SECONDS,
+    DRILLS_LEVEL,
+    DrillOrigin,
+    DrillResult,
+    check_digests,
+)
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
@@ -29,7 +35,7 @@ from blixard.model.schedule import MESSAGE_MAX
 from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, until_begun
-from blixard.scheduler.backup.drills import temporary_spec
+from blixard.scheduler.backup.drills import passed_result, temporary_spec
 from blixard.services.backup.operations import call_key, restore_record
 from blixard.services.backup.restore import decode_spec, write_and_commit
 from blixard.services.backup.restore_files import RestoreWriter
@@ -144,7 +150,8 @@ class _Drill:
         except _DrillFailedError as failure:
             result = replace(self._result, message=str(failure)[:MESSAGE_MAX])
         else:
-            result = replace(self._result, passed=True)
+            checks = check_digests(self._request.console_text, self._request.command)
+            result = passed_result(self._node_ctx.state, self._backup.uuid, self._result, checks)
         # The next step deletes the VM, whose record can disappear before its volumes do.
         vm = self._node_ctx.state.vm(temporary_name(run.id))
         volumes = [] if vm is None else [disk.volume for disk in vm.spec.disks]

@@ -30,9 +30,10 @@ function scheduleFields(spec, mask, isNew) {
     paused,
   });
   if (isNew) return set;
-  const defaults = { weekdays: every_seconds ? undefined : ["daily"], time_zone: "UTC", keep: {}, paused: false };
-  const fields = Object.entries({ ...set, ...defaults, ...set });
-  if (mask.some((field) => field.includes("."))) throw new Error("A single retention rule has no Ansible equivalent.");
+  const defaults = { weekdays: every_seconds ? undefined : ["daily"], time_zone: "UTC", paused: false };
+  const allRules = Object.fromEntries(KEEP_RULES.map((rule) => [rule, keep?.[rule] ?? 0]));
+  const fields = Object.entries({ ...set, ...defaults, ...set, keep: allRules });
+  if (mask.some((field) => field.includes("."))) throw new Error("A single retention rule is not supported here.");
   return Object.fromEntries(fields.filter(([field]) => mask.length === 0 || mask.includes(field)));
 }
 
@@ -77,7 +78,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
     paused,
   } = scheduleFields(spec, update_mask, is_new);
   const every = every_seconds && duration(every_seconds);
-  const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule] ?? (is_new ? undefined : 0)]) : [];
+  const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule]]) : [];
   const drill = scheduleDrill(spec.drill, update_mask);
   const options = {
     name,

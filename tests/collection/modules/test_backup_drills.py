@@ -36,6 +36,14 @@ def test_a_backup_is_drilled_until_it_passes(task: Task, backup_id: str) -> None
     assert newest == passed["operation"]
 
 
+def test_a_backup_is_drilled_again_for_each_new_check(task: Task) -> None:
+    drill = partial(task, "backup_drill", name="web1")
+    checks = ({}, {"command": ["echo", "ü"]}, {"console_text": "booted"})
+    assert [drill(**check)["changed"] for check in checks * 2] == [True] * 3 + [False] * 3
+    assert not drill(command=["false"], fails=True)["drill"]["passed"]
+    assert drill()["changed"] and drill(**checks[1], check=True)["changed"]
+
+
 def test_a_detached_restore_returns_its_operation(task: Task) -> None:
     restore = partial(task, "backup", name="web1", state="restored", new_name="copy", detach=True)
     (operation,) = restore()["operations"]

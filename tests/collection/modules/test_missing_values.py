@@ -24,7 +24,7 @@ HARMLESS = {
     "BACKUP_INFO": "backup disk partition path store node",
     "BACKUP_SCHEDULE": "vms every at weekdays time_zone paused labels all store node "
     "drill drill.every drill.console_text drill.command drill.boot_timeout",
-    "BMC": "address username password system_uri",
+    "BMC": "address username password system_uri agent port insecure cipher_suite power_off",
     "CLUSTER": "placement placement.strategy placement.memory_overcommit "
     "placement.cpu_overcommit placement.host_memory placement.free_disk "
     "placement.enforce images images.replicas images.predict images.unused_days "
@@ -39,7 +39,8 @@ HARMLESS = {
     "NETWORK": "subnet mtu bridge trunk",
     "NODE": "reason",
     "NODE_INFO": "usage",
-    "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers",
+    "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers "
+    "public_headers min_severity smtp_port smtp_security",
     "OFFSITE_COPY": "store node every cluster_state paused",
     "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
     "ORPHANED_DISK_INFO": "node",

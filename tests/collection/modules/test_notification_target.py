@@ -24,3 +24,15 @@ def test_a_target_is_set_idempotently_and_its_secrets_are_never_returned(task: T
 
         removals = [hook(state="absent", check=check)["changed"] for check in (True, False, False)]
         assert removals == [True, True, False]
+
+
+def test_public_headers_join_the_secret_headers(task: Task) -> None:
+    with WebhookServer() as server:
+        hook = partial(task, "notification_target", name="hook", type="webhook", url=server.url)
+        assert hook(headers={"X-Key": None}, fails=True)["msg"].startswith("headers.X-Key: has no")
+        hook(headers={"X-Key": "secret", "X-Priority": "1"})
+        assert not hook(headers={"X-Key": "secret\n"}, public_headers={"X-Priority": 1})["changed"]
+        twice = hook(headers={"X-Key": "a"}, public_headers={"x-key": "b"}, fails=True)
+        assert twice["error"]["field"] == "public_headers.x-key"
+        assert "resets, headers (X-Key)" in hook(public_headers={"X-Priority": 1})["warnings"][0]
+        hook(state="absent")

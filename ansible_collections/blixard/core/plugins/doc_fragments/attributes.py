@@ -13,8 +13,8 @@ options: {}
 notes:
   - An option whose value is an empty string is treated as not set. The exceptions are required
     options, C(name), C(version) and C(tenants), and the options for which an empty string is a
-    meaningful value, namely C(cdrom), C(content), C(description), C(network_config), C(reason) and
-    C(user_data).
+    meaningful value, namely C(cdrom), C(content), C(description), C(network_config), C(reason),
+    C(user_data), and the options whose description says so.
   - If omitting an option would grant access, as with the C(address) of a firewall rule or the
     C(tenants) of a token, the value V(null) fails the task. If omitting an option would select or
     permit more in another way, V(null) causes a warning. Use C(omit) to leave an option out.

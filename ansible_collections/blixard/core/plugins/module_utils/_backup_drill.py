@@ -6,6 +6,8 @@
 
 from __future__ import annotations
 
+import hashlib
+
 from ansible_collections.blixard.core.plugins.module_utils._backup import IDLE_TIMEOUT_SECONDS
 from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
@@ -17,7 +19,7 @@ DRILL = "VmService/DrillVmBackup"
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
-    """Drill a backup unless it has passed a drill, and return the task result.
+    """Drill a backup unless it has passed the task's checks, and return the task result.
 
     :raises ApiError: if an option is invalid, an API call fails, or the drill does not pass.
     """
@@ -25,7 +27,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     with map_error_fields({"timeout_seconds": "boot_timeout"}):
         try:
             backup = _select_backup(client, params)
-            if backup is not None and not params["force"] and (backup.get("drill") or {}).get("passed"):
+            if backup is not None and not params["force"] and _has_passed(backup.get("drill"), request):
                 msg = f"backup {backup['id']} of {params['name']} has already passed a drill"
                 return {"changed": False, "drill": backup["drill"], "operation": None, "msg": msg}
             request.update(pool=params["pool"] or "", dry_run=check_mode)
@@ -54,6 +56,15 @@ def checks(options: dict, prefix: str = "") -> dict:
         "command": options["command"] or [],
         "timeout_seconds": seconds(prefix + "boot_timeout", timeout) if timeout else 0,
     }
+
+
+def _has_passed(drill: dict | None, request: dict) -> bool:
+    """Return whether a drill's result covers the request's checks. The API defines the digests of `passed_checks`."""
+    if not drill or not drill["passed"] or 0 < request["timeout_seconds"] * 1000 < drill["boot_ms"]:
+        return False
+    texts = (("console_text", request["console_text"]), ("command", "\0".join(request["command"])))
+    digests = {hashlib.sha256(f"{name}={text}".encode()).hexdigest()[:16] for name, text in texts if text}
+    return digests.issubset(drill.get("passed_checks", ()))
 
 
 def _select_backup(client: Client, params: dict) -> dict | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._backup import IDLE_TIMEOUT_SECONDS, format_backups
 from ansible_collections.blixard.core.plugins.module_utils._backup_drill import checks
-from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff, reset_warnings
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant, require_owner
@@ -50,12 +50,32 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if old is not None and not given and params["tenant"] in (None, old["tenant"]):
         reply = {"schedule": old, "warnings": []}  # an empty mask would mean all fields
     else:
-        spec = {field: value for field, value in given.items() if value is not None}
-        request = {"spec": dict(spec, name=name), "update_mask": list(given), "tenant": params["tenant"] or ""}
+        request = dict(masked_request(name, given), tenant=params["tenant"] or "")
         with map_error_fields({f"spec.{field}": option for option, field in FIELDS.items()}):
             reply = client.call("BackupScheduleService/SetBackupSchedule", dict(request, dry_run=check_mode))
     result = change_result(f"schedule {name}", _diff_fields(old), _diff_fields(reply["schedule"]), check_mode)
-    return dict(result, schedule=reply["schedule"], warnings=reply["warnings"])
+    return dict(result, schedule=reply["schedule"], warnings=reply["warnings"] + _drill_warnings(old, params["drill"]))
+
+
+def masked_request(name: str, given: dict) -> dict:
+    """Return the spec and the update mask that change only the given fields, and only the given retention rules."""
+    spec = {field: value for field, value in given.items() if value is not None}
+    mask = list(given)
+    if "keep" in spec:
+        spec["keep"] = {rule: count for rule, count in spec["keep"].items() if count is not None}
+        if spec["keep"]:
+            mask.remove("keep")
+            mask += [f"keep.{rule}" for rule in spec["keep"]]
+    return {"spec": dict(spec, name=name), "update_mask": mask}
+
+
+def _drill_warnings(old: dict | None, drill: dict | None) -> list[str]:
+    before = old and old["spec"].get("drill")
+    if not (before and drill and drill["every"]):
+        return []
+    before = dict(before, boot_timeout=before["timeout_seconds"])
+    lost = [f"drill.{option}" for option, value in drill.items() if value is None and before.get(option)]
+    return reset_warnings(f"schedule {old['spec']['name']}", lost)
 
 
 def _find(client: Client, name: str) -> dict | None:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import hashlib
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, reset_warnings
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import password_text
 
 SETTINGS = (
     *("agent", "address", "port", "username", "system_uri"),
@@ -37,7 +38,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     request = {
         "name": name,
         "settings": {key: params[key] for key in SETTINGS if params[key] is not None},
-        "password": params["password"] or "",
+        "password": password_text(params["password"]),
         "dry_run": check_mode,
     }
     try:
@@ -48,6 +49,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         raise
     after = _diff_fields(reply["bmc"], "(new)" if reply["password_changed"] else "(stored)")
     result = dict(change_result(subject, before, after, check_mode), bmc=reply["bmc"])
+    if before:
+        lost = [option for option in SETTINGS if params[option] is None and before[option] != after[option]]
+        result["warnings"] = reset_warnings(subject, lost)
     if params["wait"] and not check_mode and reply["bmc"]["state"] != "verified":
         try:
             _check(client, params, result)

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import json
-from typing import Mapping
+from typing import Mapping, Sequence
 
 
 def diff(subject: str, before: Mapping | str | None, after: Mapping | str | None) -> dict:
@@ -23,6 +23,13 @@ def change_result(subject: str, before: Mapping | str | None, after: Mapping | s
         done = "created" if before is None else "removed" if after is None else "updated"
         done = "would be " + done if check_mode else done
     return {"changed": before != after, "diff": diff(subject, before, after), "msg": f"{subject} {done}"}
+
+
+def reset_warnings(subject: str, options: Sequence[str]) -> list[str]:
+    """Return a warning for the options that lose their values because a task that replaces settings omits them."""
+    if not options:
+        return []
+    return [f"{subject}: the task omits, and so resets, {', '.join(options)}. To keep a value, set it in the task"]
 
 
 def _diff_text(value: Mapping | str | None) -> str:

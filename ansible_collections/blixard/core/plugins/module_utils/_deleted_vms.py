@@ -9,6 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._parse import short_retention_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds
 from ansible_collections.blixard.core.plugins.module_utils._volume import WAIT_MARGIN_SECONDS
 
@@ -26,7 +27,8 @@ def ensure_retention(client: Client, params: dict, check_mode: bool) -> dict:
     before = {"seconds": client.call("ClusterService/GetVmRetention", {})["seconds"]}
     if before != after and not check_mode:
         client.call("ClusterService/SetVmRetention", after)
-    return change_result("the retention of deleted VMs", before, after, check_mode)
+    result = change_result("the retention of deleted VMs", before, after, check_mode)
+    return dict(result, warnings=short_retention_warnings(after["seconds"]))
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:

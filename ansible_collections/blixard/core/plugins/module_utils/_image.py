@@ -18,7 +18,7 @@ from ansible_collections.blixard.core.plugins.module_utils._tenants import (
     require_owner,
     transfer_warnings,
 )
-from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, string_map
+from ansible_collections.blixard.core.plugins.module_utils._text import header_map, megabytes, password_text, string_map
 
 WATCH_IDLE_TIMEOUT_SECONDS = 90.0
 """Idle timeout. A node sends an update on watched transfers at least three times a minute."""
@@ -297,7 +297,9 @@ def _import(client, params):
         request["url"] = params["url"]
         request.update({field: params[option] for option, field in _LOGIN.items() if params[option]})
         if "headers" in request:
-            request["headers"] = string_map("url_headers", request["headers"])
+            request["headers"] = header_map("url_headers", request["headers"])
+        if "password" in request:
+            request["password"] = password_text(request["password"])
     elif params["node_path"]:
         method = "VmImageService/ShareVmImage"
         request["path"] = params["node_path"]

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import hashlib
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, reset_warnings
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._text import header_map, password_text
 
 SETTINGS = (
     *("name", "type", "min_severity", "ca_certificate"),
@@ -33,14 +35,34 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         return dict(change_result(subject, before, None, check_mode), target=None)
     request = {
         "spec": {key: params[key] for key in SETTINGS if params[key] is not None},
-        "password": params["password"] or "",
+        "password": password_text(params["password"]),
         "url": (params["url"] or "").strip(),
-        "headers": {header: str(value) for header, value in (params["headers"] or {}).items()},
+        "headers": _headers(params),
         "dry_run": check_mode,
     }
     reply = client.call("NotificationService/SetNotificationTarget", request)
     after = _diff_fields(reply["target"], "(new)" if reply["secrets_changed"] else "(stored)")
-    return dict(change_result(subject, before, after, check_mode), target=reply["target"])
+    warnings = reset_warnings(subject, _reset_options(params, before, after))
+    return dict(change_result(subject, before, after, check_mode), target=reply["target"], warnings=warnings)
+
+
+def _headers(params: dict) -> dict:
+    secret, public = (header_map(option, params[option]) for option in ("headers", "public_headers"))
+    for name in public:
+        if name.lower() in map(str.lower, secret):
+            raise ApiError("invalid_argument", "is also in headers: remove one of them", field=f"public_headers.{name}")
+    return {**public, **secret}
+
+
+def _reset_options(params: dict, before: dict | None, after: dict) -> list[str]:
+    """Return the omitted options that lose their values."""
+    if before is None or before["type"] != after["type"]:
+        return []
+    options = [option for option in SETTINGS if params[option] is None and before.get(option) != after.get(option)]
+    lost_headers = sorted(set(before["header_names"]) - set(after["header_names"]))
+    if lost_headers and params["headers"] is None:
+        options.append(f"headers ({', '.join(lost_headers)})")
+    return options
 
 
 def _diff_fields(target: dict, secrets: str = "(stored)") -> dict:

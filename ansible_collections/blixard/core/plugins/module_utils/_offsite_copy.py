@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 
+from ansible_collections.blixard.core.plugins.module_utils._backup_schedule import masked_request
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
@@ -36,7 +37,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         if params[option] is not None
     }
     # An empty mask would reset all settings. An empty `store` changes nothing.
-    request = {"spec": dict(given, name=name), "update_mask": list(given) or ["store"], "dry_run": check_mode}
+    request = dict(masked_request(name, given or {"store": ""}), dry_run=check_mode)
     with map_error_fields({f"spec.{field}": option for option, field in dict(FIELDS, name="name").items()}):
         reply = client.call("OffsiteCopyService/SetOffsiteCopy", request)
     result = change_result(subject, _diff_fields(old), _diff_fields(reply["copy"]), check_mode)

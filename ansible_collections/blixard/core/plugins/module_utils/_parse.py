@@ -31,7 +31,7 @@ NAME_OPTIONS = frozenset(
         *("pool", "store", "new_volume", "network", "networks", "bridge", "subnet"),
         *("security_group", "security_groups", "dns_server", "dns_servers"),
         *("apart", "together", "prefer_apart", "prefer_together"),
-        *("boot_order", "cpu_model"),
+        *("boot_order", "cpu_model", "sender", "recipients"),
     )
 )
 """The options of commands and modules whose values cannot contain spaces or commas."""
@@ -203,6 +203,16 @@ def bracketed(place: str) -> str:
 def trimmed(text: str) -> str:
     """Remove surrounding spaces. Blank text stays invalid, because '' often means "all"."""
     return text.strip() or text
+
+
+def short_retention_warnings(seconds: int) -> list[str]:
+    """Return a warning if a retention is so short that its unit is probably a mistake."""
+    if not 0 < seconds < 60 * 60:
+        return []
+    return [
+        f"deleted VMs are retained for only {seconds} seconds. A number without a unit means "
+        "seconds, and m or M means minutes: write 30d for 30 days"
+    ]
 
 
 def name_list(text: str) -> list[str]:

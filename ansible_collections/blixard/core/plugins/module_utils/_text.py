@@ -76,6 +76,25 @@ def string_map(field, value):
     return result
 
 
+def header_map(field, headers):
+    """Return HTTP headers as strings without surrounding whitespace. An error never repeats a value.
+
+    :raises ApiError: if a value is null, a list or a mapping.
+    """
+    result = {}
+    for name, value in (headers or {}).items():
+        if value is None or isinstance(value, (dict, list)):
+            message = "has no value. Set a value, or remove the header" if value is None else "must be a string: quote it"
+            raise ApiError("invalid_argument", message, field="{0}.{1}".format(field, name))
+        result[str(name)] = str(value).strip()
+    return result
+
+
+def password_text(password):
+    """Return a password without the line break that ends a file or a vaulted string."""
+    return (password or "").rstrip("\r\n")
+
+
 def brief_line(text):
     """Strip terminal control codes from a console line and truncate it for a report."""
     line = _CONTROLS.sub(" ", _ESCAPES.sub("", text)).strip()

@@ -13,8 +13,9 @@ version_added: "0.16.0"
 description:
   - Runs a restore drill. The cluster restores a backup into a temporary VM whose network links are
     down, waits for the guest to boot, optionally runs a command, and removes the VM.
-  - The task fails if the drill fails. A backup that has already passed a drill is not drilled
-    again, unless O(force) is set.
+  - The task fails if the drill fails. Without O(force), a backup is not drilled again if it has
+    passed the task's O(console_text) and O(command), and has booted within O(boot_timeout).
+  - Clusters before 0.17.0 do not record the checks, so a task with a text or a command always drills there.
 options:
   name:
     description: Name of the VM that was backed up.
@@ -41,7 +42,7 @@ options:
     description: The storage pool for the temporary disks. The default is the pool in the backup.
     type: str
   force:
-    description: Drill the backup even if it has passed a drill, for example with other checks.
+    description: Drill the backup even if it has passed the task's checks.
     type: bool
     default: false
   wait:
@@ -84,7 +85,6 @@ EXAMPLES = r"""
     name: web1
     command: [sh, -c, "echo checked"]
     boot_timeout: 10m
-    force: true
 """
 
 RETURN = r"""

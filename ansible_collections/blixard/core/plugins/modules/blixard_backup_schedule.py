@@ -56,34 +56,32 @@ options:
       - Retention rules for the backups that this schedule took of each VM. A backup is kept if any
         rule keeps it. Without rules, all backups are kept.
       - Days, weeks and months without a backup are not counted.
+      - An omitted rule keeps its value. V(0) removes a rule, and an empty dictionary removes all rules.
     type: dict
     suboptions:
       last:
         description: Keep this many of the newest backups.
         type: int
-        default: 0
       daily:
         description: Keep the newest backup of each day, for this many days.
         type: int
-        default: 0
       weekly:
         description: Keep the newest backup of each week, for this many weeks.
         type: int
-        default: 0
       monthly:
         description: Keep the newest backup of each month, for this many months.
         type: int
-        default: 0
   drill:
     description:
       - Restore drills of the backups that this schedule takes. See M(blixard.core.blixard_backup_drill).
-      - The option replaces all drill settings. An empty dictionary stops the drills.
+      - The option replaces all drill settings, and warns if that resets one. An empty dictionary stops the drills.
     type: dict
     version_added: "0.16.0"
     suboptions:
       every:
         description: Drill a new backup of each VM at this interval, such as V(7d), and after a failed drill.
         type: str
+        aliases: [every_seconds]
       console_text:
         description: A text that the guest must print on its serial console, instead of starting its guest agent.
         type: str
@@ -94,6 +92,7 @@ options:
       boot_timeout:
         description: Time limit for the boot, and separately for the command. The default is 5 minutes.
         type: str
+        aliases: [timeout_seconds]
   paused:
     description: Pause the schedule, so that it takes no backups.
     type: bool

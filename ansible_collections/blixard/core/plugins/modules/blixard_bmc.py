@@ -14,8 +14,8 @@ description:
   - Sets the baseboard management controller (BMC) that confirms that a failed host is off, which
     shortens an automatic failover. Requires the admin role.
   - The cluster uses a BMC only after the BMC has reported the host's own UUID or serial number.
-  - The task replaces all settings, so an omitted option returns to its default. Every voter needs
-    the fence agents; see the variable C(blixard_fence_agents) of the role C(blixard.core.node).
+  - The task replaces all settings, so an omitted option returns to its default, with a warning.
+  - Every voter needs the fence agents; see the variable C(blixard_fence_agents) of the role C(blixard.core.node).
 options:
   name:
     description: Name of the node.
@@ -27,17 +27,15 @@ options:
     choices: [present, absent]
     default: present
   agent:
-    description: How the power is controlled, with C(fence_redfish) or with C(ipmitool).
+    description: How the power is controlled, with C(fence_redfish), which is the default, or with C(ipmitool).
     type: str
     choices: [redfish, ipmilan]
-    default: redfish
   address:
     description: Host name or IP address of the BMC. Required with O(state=present).
     type: str
   port:
-    description: Port of the BMC. V(0) selects 443 for Redfish and 623 for IPMI.
+    description: Port of the BMC. The default, V(0), selects 443 for Redfish and 623 for IPMI.
     type: int
-    default: 0
   username:
     description: Account on the BMC. Required with O(state=present).
     type: str
@@ -55,19 +53,16 @@ options:
   insecure:
     description: >-
       For Redfish, do not verify the BMC's certificate. An attacker on the network can then read the
-      password, and cause a split brain with a false answer.
+      password, and cause a split brain with a false answer. The default is V(false).
     type: bool
-    default: false
   cipher_suite:
-    description: For IPMI, the cipher suite. V(0) leaves the choice to ipmitool.
+    description: For IPMI, the cipher suite. The default, V(0), leaves the choice to ipmitool.
     type: int
-    default: 0
   power_off:
     description: >-
       Allow the leader to cut the power if the host has no watchdog and loses its lease. This also
-      stops the host's VMs that have no high availability.
+      stops the host's VMs that have no high availability. The default is V(false).
     type: bool
-    default: false
   wait:
     description: >-
       If the BMC is not verified, run its check, and fail if the check fails. The settings are kept

@@ -13,8 +13,8 @@ version_added: "0.16.0"
 description:
   - Sets the mail recipients or the webhook that the cluster notifies of problems, failovers and
     failed backups. Requires the admin role.
-  - The task replaces all settings, so an omitted option returns to its default. Omitted secrets are
-    kept if the settings of the connection stay the same.
+  - The task replaces all settings, so an omitted option returns to its default, with a warning.
+    Omitted secrets are kept if the settings of the connection stay the same.
   - The task sends no message. To test the target, run C(blixard notification test NAME).
 options:
   name:
@@ -32,10 +32,9 @@ options:
     choices: [mail, webhook]
     default: mail
   min_severity:
-    description: The target gets no events that are less severe.
+    description: The target gets no events that are less severe. The default is V(info).
     type: str
     choices: [critical, warning, info]
-    default: info
   ca_certificate:
     description: The certificates to trust instead of the system's CAs, as PEM text.
     type: str
@@ -43,14 +42,12 @@ options:
     description: Host name or IP address of the mail server. Required for mail.
     type: str
   smtp_port:
-    description: Port of the mail server. V(0) selects 587 for STARTTLS, 465 for TLS, and otherwise 25.
+    description: Port of the mail server. The default, V(0), selects 587 for STARTTLS, 465 for TLS, and otherwise 25.
     type: int
-    default: 0
   smtp_security:
-    description: Encryption of the connection to the mail server. V(none) allows no login.
+    description: Encryption of the connection to the mail server. The default is V(starttls). V(none) allows no login.
     type: str
     choices: [starttls, tls, none]
-    default: starttls
   username:
     description: Account on the mail server.
     type: str
@@ -70,8 +67,15 @@ options:
       only its scheme, host and port.
     type: str
   headers:
-    description: Additional HTTP headers, which are stored encrypted. Each task that gives O(url) replaces them.
+    description:
+      - Additional HTTP headers, which are stored encrypted. Each task that gives O(url) replaces them.
+      - Ansible hides these values wherever they occur in its output. Use O(public_headers) for values
+        that are not secret.
     type: dict
+  public_headers:
+    description: Like O(headers), but Ansible does not hide the values. The webhook gets the headers of both options.
+    type: dict
+    version_added: "0.17.0"
 attributes:
   check_mode:
     support: full
@@ -105,6 +109,8 @@ EXAMPLES = r"""
     url: https://pager.example.com/events
     headers:
       Authorization: "Bearer {{ vault_pager_token }}"
+    public_headers:
+      X-Priority: 1
     min_severity: critical
 
 - name: Remove a target

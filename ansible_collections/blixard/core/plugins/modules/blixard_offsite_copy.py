@@ -44,24 +44,21 @@ options:
       - Retention rules for the backups of each VM in the bucket. A backup is kept if any rule keeps
         it. Without rules, all backups are kept.
       - Days are in UTC. Days, weeks and months without a backup are not counted.
+      - An omitted rule keeps its value. V(0) removes a rule, and an empty dictionary removes all rules.
     type: dict
     suboptions:
       last:
         description: Keep this many of the newest backups.
         type: int
-        default: 0
       daily:
         description: Keep the newest backup of each day, for this many days.
         type: int
-        default: 0
       weekly:
         description: Keep the newest backup of each week, for this many weeks.
         type: int
-        default: 0
       monthly:
         description: Keep the newest backup of each month, for this many months.
         type: int
-        default: 0
   lock_days:
     description:
       - Each run locks the kept backups for at least this many further days, with S3 object lock in

@@ -16,7 +16,9 @@ description:
     its pool.
 options:
   keep:
-    description: Seconds, or a duration such as V(7d), up to 365 days. V(0) turns retention off.
+    description:
+      - Seconds, or a duration such as V(7d), up to 365 days. V(0) turns retention off.
+      - Less than an hour causes a warning, because V(30) means 30 seconds and V(1M) one minute.
     type: str
     required: true
 attributes:

@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from ansible_collections.blixard.core.plugins.module_utils._argspec import OFFSITE_COPY
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import CLEARABLE
 
 _EMPTY_IS_A_VALUE = (*CLEARABLE, "content", "reason", "bridge", "subnet", "trunk")
+_OFFSITE_NODE = OFFSITE_COPY["argument_spec"]["node"]
+"""The only `node` option for which an empty string is a value, which selects any node."""
 _SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
 _RULE_LISTS = ("ingress", "egress")
@@ -23,7 +26,7 @@ def without_empty(spec: Mapping, args: Mapping) -> dict:
     for name, value in args.items():
         option = spec.get(name)
         is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTORS
-        if value != "" or is_kept:
+        if value != "" or is_kept or option is _OFFSITE_NODE:
             has_suboptions = option and "options" in option and name not in _RULE_LISTS
             result[name] = _without_empty_suboptions(option["options"], value) if has_suboptions else value
     return result

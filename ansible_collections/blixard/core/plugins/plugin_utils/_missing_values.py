@@ -77,7 +77,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "BACKUP_SCHEDULE": {
         **_TENANT,
         **_warn("a new schedule keeps all backups", "keep"),
-        **_below("keep", _warn("only the other rules apply", "last", "daily", "weekly", "monthly")),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
     },
     "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
     "CLUSTER_BACKUP": _OVERWRITES,
@@ -101,7 +101,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OFFSITE_COPY": {
         **_warn("a new copy keeps all backups", "keep"),
-        **_below("keep", _warn("only the other rules apply", "last", "daily", "weekly", "monthly")),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
         **_warn("a new copy has no rate limit", "rate_mib"),
         **_refuse("a new copy locks no backups", "lock_days"),
     },
