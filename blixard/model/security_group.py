@@ -87,6 +87,14 @@ class SecurityGroupSpec(Value, frozen=True):
     allowed_addresses: tuple[str, ...] | UnsetType = UNSET
 
 
+class SecurityGroupEntries(Value, frozen=True):
+    """Some rules and allowed addresses, which a request adds to a group or removes from it."""
+
+    ingress: tuple[SecurityRule, ...] = ()
+    egress: tuple[SecurityRule, ...] = ()
+    allowed_addresses: tuple[str, ...] = ()
+
+
 class SecurityGroupRecord(Value, frozen=True):
     """A security group in the replicated state."""
 

@@ -345,3 +345,4 @@ class Vm(Value, frozen=True):
     platform: int = 0
     home: str = ""
     drill: str = ""
+    was_undeleted: bool = False

@@ -300,7 +300,7 @@ FIELDS: tuple[Field, ...] = (
             "Network interfaces. Network 'user' allows only outbound connections through the "
             "host. Network 'nat' also lets its VMs reach each other, and lets the host reach "
             "them. Other networks are bridges named in the node's configuration. A MAC address is "
-            "unique in the cluster; if it is omitted, the interface at that position keeps its "
+            "unique in the cluster; if it is omitted, the interface on that network keeps its "
             "address, or an address is generated. The same applies to the IPv4 address on 'nat', "
             "which the guest gets by DHCP and keeps when the VM migrates. Forwards are TCP ports "
             "of the host, on 127.0.0.1 by default, that are forwarded to an interface on 'nat'. "

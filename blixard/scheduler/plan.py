@@ -18,6 +18,7 @@ from blixard.scheduler.placement.filters import choose_node, no_node_error, node
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
+from blixard.scheduler.vm.labels import with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of
@@ -36,11 +37,11 @@ def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         return _plan_rename(state, desired)
     record = state.vm(desired.spec.name)
     if absent:
-        planned = vms.plan_delete(record, desired)
+        planned = vms.plan_delete(state, record, desired)
     elif record is None:
         return _plan_new_vm(state, desired)
     else:
-        planned = vms.plan_update(state, record, desired)
+        planned = vms.plan_update(state, record, with_edited_labels(desired, record.spec.labels))
     if planned.body is None:
         return planned
     _check_no_disk_copy(state, planned.body)
@@ -146,6 +147,7 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
     if desired.clone_of:
         return clones.plan_clone(state, desired)
+    desired = with_edited_labels(desired, {})
     draft = new_vm.draft_record(state, desired)
     if desired.on_node:
         planned = new_vm.plan_create(state, desired, draft, desired.on_node)

@@ -14,6 +14,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import lifecycle, retention
+from blixard.state.vm.snapshots import with_later_volumes
 
 
 def undelete(state: ClusterState, command: c.Command, body: UndeleteVm) -> tuple[ClusterState, str]:
@@ -42,6 +43,7 @@ def undeleted_record(state: ClusterState, body: UndeleteVm) -> VmRecord:
         disks=body.disks,
     )
     home = vm.home if vm.home and vm.home in state.nodes else UNSET
-    return replace(
+    undeleted = replace(
         vm, name=body.name, spec=spec, home=home, revision=vm.revision + 1, was_undeleted=True
     )
+    return with_later_volumes(vm, undeleted) if vm.spec.disks else undeleted

@@ -26,6 +26,7 @@ Labels = Annotated[
 
 _HINT_BY_OPTION = {
     LABEL: "use --labels for several pairs",
+    "add_label": "repeat --add-label for several pairs",
     "node_label": "repeat --node-label for several pairs",
     "metadata": "repeat --metadata for several pairs",
 }

@@ -135,6 +135,14 @@ async def update(
     /,
     name: Name,
     label: vm_fields.Labels = None,
+    add_label: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY=VALUE", help="Set a label, and keep the others. Repeatable."),
+    ] = None,
+    remove_label: Annotated[
+        list[str] | None,
+        typer.Option(metavar="KEY", help="Remove a label, and keep the others. Repeatable."),
+    ] = None,
     no_labels: Annotated[bool, typer.Option("--no-labels", help="Remove all labels.")] = False,
     nic: Nics = None,
     no_nics: Annotated[
@@ -197,6 +205,7 @@ async def update(
 
     Examples:
         blixard vm update web1 --vcpus 4 --memory 8GiB
+        blixard vm update db1 --add-label owner=dba --remove-label trial
         blixard vm update web1 --volume data --volume log,size=1GiB
         blixard vm update db1 --copies 1 --copy-every 5m
         blixard vm update db1 --disk-rate-limit 100MiB --network-rate-limit 1gbit
@@ -222,7 +231,7 @@ async def update(
         protect=replication_views.replication_settings(copies, copy_every),
         **vm_fields.setting_values(settings),
     )
-    if not mask and not tenant and platform is None and not home:
+    if not (mask or tenant or home or add_label or remove_label) and platform is None:
         raise typer.BadParameter(
             "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
         )
@@ -234,7 +243,14 @@ async def update(
     ):
         spec = replace(spec, protect=replication)
     vm = await session.client.update_vm(
-        spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home, data_lost=data_lost
+        spec,
+        update_mask=mask,
+        new_tenant=tenant,
+        platform=platform,
+        home=home,
+        data_lost=data_lost,
+        add_labels=mapping(add_label, "--add-label"),
+        remove_labels=remove_label or (),
     )
     is_retry = _has_failed_change(before) and not _has_failed_change(vm)
     if wait:

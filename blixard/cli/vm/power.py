@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -15,6 +16,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import vm_line
+from blixard.model.errors import BlixardError
 from blixard.model.syntax.validate import vm_name
 from blixard.model.vm import Vm, WaitCondition
 
@@ -201,21 +203,29 @@ async def delete(
     """Delete VMs with their root disks and snapshots.
 
     Their replicas are deleted too. Volumes and backups are kept. The deletion is permanent unless
-    'blixard cluster retention' is turned on.
+    'blixard cluster retention' is turned on. Snapshots that include a volume are never retained.
 
     Examples:
         blixard vm delete web1 web2 --yes
     """
+    retained: set[str] = set()
 
     async def delete_vm(name: str) -> Vm:
         vm = await session.client.delete_vm(name, force=force)
         await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, wait_timeout)
+        # The deletion has succeeded, even if an older daemon or a policy refuses this list.
+        with suppress(BlixardError):
+            retained.update(old.uuid for old in await session.client.deleted_vms(name=name))
         return vm
 
-    end = "deleted" if wait else "being deleted"
-    await _run_for_each(
-        session, names, "deleting", delete_vm, lambda vm: f"{vm.spec.name} is {end}"
-    )
+    def format_line(vm: Vm) -> str:
+        line = f"{vm.spec.name} is {'deleted' if wait else 'being deleted'}"
+        if vm.uuid not in retained:
+            return line
+        command = f"blixard vm undelete {vm.spec.name} --uuid {vm.uuid}"
+        return f"{line}; until its retention ends, '{command}' brings it back"
+
+    await _run_for_each(session, names, "deleting", delete_vm, format_line)
 
 
 async def _run_for_each(

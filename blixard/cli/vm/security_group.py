@@ -14,7 +14,12 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.model.errors import invalid
-from blixard.model.security_group import SecurityGroup, SecurityGroupSpec, SecurityRule
+from blixard.model.security_group import (
+    SecurityGroup,
+    SecurityGroupEntries,
+    SecurityGroupSpec,
+    SecurityRule,
+)
 from blixard.model.syntax import parse
 
 _NOTATION = "protocol=NAME|NUMBER,ports=PORT[-PORT][,...],address=SUBNET,label=KEY=VALUE,group=NAME"
@@ -78,7 +83,13 @@ async def create(
     session.show_result(reply.group or {}, f"{name} is created")
 
 
-@command("security-group update")
+@command(
+    "security-group update",
+    option_groups={
+        "Options for single entries": "--add-ingress --remove-ingress --add-egress --remove-egress "
+        "--add-allowed-address --remove-allowed-address"
+    },
+)
 async def update(
     session: Session,
     name: Name,
@@ -86,21 +97,45 @@ async def update(
     egress: Egress = None,
     allowed_address: AllowedAddresses = None,
     description: Description = None,
+    add_ingress: Annotated[
+        list[str] | None, typer.Option(metavar="RULE", help="Add an ingress rule. Repeatable.")
+    ] = None,
+    remove_ingress: Annotated[
+        list[str] | None, typer.Option(metavar="RULE", help="Remove an ingress rule. Repeatable.")
+    ] = None,
+    add_egress: Annotated[
+        list[str] | None, typer.Option(metavar="RULE", help="Add an egress rule. Repeatable.")
+    ] = None,
+    remove_egress: Annotated[
+        list[str] | None, typer.Option(metavar="RULE", help="Remove an egress rule. Repeatable.")
+    ] = None,
+    add_allowed_address: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ADDRESS", help="Add an allowed address. Repeatable."),
+    ] = None,
+    remove_allowed_address: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ADDRESS", help="Remove an allowed address. Repeatable."),
+    ] = None,
 ) -> None:
     """Change a security group.
 
-    --ingress replaces all ingress rules, and --egress replaces all egress rules. Removing a rule
-    ends the connections that only this rule allowed.
+    --ingress replaces all ingress rules, and --egress replaces all egress rules. The options that
+    add or remove a rule keep the other rules. Removing a rule ends the connections that only this
+    rule allowed.
 
     Examples:
         blixard security-group update web --ingress address=10.0.0.0/8
+        blixard security-group update web --add-ingress protocol=tcp,ports=9100
     """
     given = _given(ingress, egress, allowed_address, description)
-    if not given:
+    add = _entries("add", add_ingress, add_egress, add_allowed_address)
+    remove = _entries("remove", remove_ingress, remove_egress, remove_allowed_address)
+    if not (given or add or remove):
         raise invalid("", "nothing to change: give at least one option")
     await session.client.security_group(name)  # a misspelled name must not create a group
     spec = SecurityGroupSpec(name=name, **given)
-    reply = await session.client.set_security_group(spec, fields=given)
+    reply = await session.client.set_security_group(spec, fields=given, add=add, remove=remove)
     status = "updated" if reply.changed else "unchanged"
     session.show_result(reply.group or {}, f"{name} is {status}")
 
@@ -156,6 +191,18 @@ def _given(
     if addresses:
         given["allowed_addresses"] = tuple(filter(None, addresses))
     return given
+
+
+def _entries(
+    verb: str, ingress: list[str] | None, egress: list[str] | None, addresses: list[str] | None
+) -> SecurityGroupEntries | None:
+    if not (ingress or egress or addresses):
+        return None
+    return SecurityGroupEntries(
+        ingress=tuple(_parse_rule(text, f"--{verb}-ingress") for text in ingress or ()),
+        egress=tuple(_parse_rule(text, f"--{verb}-egress") for text in egress or ()),
+        allowed_addresses=tuple(addresses or ()),
+    )
 
 
 def _parse_rule(text: str, option: str) -> SecurityRule:

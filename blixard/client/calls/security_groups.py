@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
-from blixard.model.security_group import SecurityGroup, SecurityGroupSpec
+from blixard.model.security_group import SecurityGroup, SecurityGroupEntries, SecurityGroupSpec
 
 
 class SecurityGroupCalls(Calls):
@@ -21,12 +21,17 @@ class SecurityGroupCalls(Calls):
         create_only: bool = False,
         dry_run: bool = False,
         expect_revision: int = 0,
+        add: SecurityGroupEntries | None = None,
+        remove: SecurityGroupEntries | None = None,
     ) -> r.SecurityGroupReply:
         """Create or change a security group.
 
-        :param fields: the fields of `spec` to apply. By default, all fields apply.
+        :param fields: the fields of `spec` to apply. By default, all fields apply, or none with
+            `add` or `remove`.
         :param create_only: fail with ALREADY_EXISTS if the group exists.
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param add: entries to add, without changing the group's other entries.
+        :param remove: entries to remove, whatever their descriptions.
         """
         request = r.SetSecurityGroupRequest(
             spec=spec,
@@ -35,6 +40,8 @@ class SecurityGroupCalls(Calls):
             create_only=create_only,
             dry_run=dry_run,
             expect_revision=expect_revision,
+            add=add,
+            remove=remove,
         )
         return await self._unary(request, r.SecurityGroupReply)
 

@@ -54,6 +54,8 @@ class VmCalls(Calls):
         home: str = "",
         expect_revision: int = 0,
         data_lost: bool = False,
+        add_labels: Mapping[str, str] | None = None,
+        remove_labels: Sequence[str] = (),
     ) -> Vm:
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
@@ -63,6 +65,8 @@ class VmCalls(Calls):
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
+        :param add_labels: labels to set, without changing the VM's other labels.
+        :param remove_labels: the keys of labels to remove.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -72,6 +76,8 @@ class VmCalls(Calls):
             home=home,
             expect_revision=expect_revision,
             data_lost=data_lost,
+            add_labels=dict(add_labels or {}),
+            remove_labels=tuple(remove_labels),
         )
         return vm_of(await self._unary(request, r.VmReply))
 
@@ -92,6 +98,8 @@ class VmCalls(Calls):
         from_snapshot: str = "",
         expect_revision: int = 0,
         data_lost: bool = False,
+        add_labels: Mapping[str, str] | None = None,
+        remove_labels: Sequence[str] = (),
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -102,6 +110,8 @@ class VmCalls(Calls):
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
+        :param add_labels: labels to set, without changing the VM's other labels.
+        :param remove_labels: the keys of labels to remove.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -118,6 +128,8 @@ class VmCalls(Calls):
             new_tenant=new_tenant,
             expect_revision=expect_revision,
             data_lost=data_lost,
+            add_labels=dict(add_labels or {}),
+            remove_labels=tuple(remove_labels),
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)

@@ -12,6 +12,8 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"add_labels":{},"remove_labels":[]}',
+    b',"add":null,"remove":null}',
     b',"data_lost":false}',
     b',"keep_volumes":false}',
     b',"old_disk":""}',

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.security_group import SecurityGroup, SecurityGroupSpec
+from blixard.model.security_group import SecurityGroup, SecurityGroupEntries, SecurityGroupSpec
 
 
 class SetSecurityGroupRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
 
     With `create_only`, the call fails if the group exists.
+
+    `add` and `remove` change single entries. With either, an empty `update_mask` applies no field.
     """
 
     spec: SecurityGroupSpec = SecurityGroupSpec()
@@ -18,6 +20,8 @@ class SetSecurityGroupRequest(Value, frozen=True):
     create_only: bool = False
     dry_run: bool = False
     expect_revision: int = 0
+    add: SecurityGroupEntries | None = None
+    remove: SecurityGroupEntries | None = None
 
 
 class DeleteSecurityGroupRequest(Value, frozen=True):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import field
+
 from blixard.model.base import Value
 from blixard.model.placement import NodeVerdict
 from blixard.model.platform import PlatformWish
@@ -32,6 +34,8 @@ class UpdateVmRequest(Value, frozen=True):
     use from the next start; None keeps the baseline. `home` is the new home node; '*' clears the
     setting, and an empty value leaves it unchanged. `data_lost` turns replication off even if a
     replica is the VM's best reachable copy.
+
+    `add_labels` sets labels and `remove_labels` removes keys, without changing the other labels.
     """
 
     spec: VmSpec = VmSpec()
@@ -41,6 +45,8 @@ class UpdateVmRequest(Value, frozen=True):
     home: str = ""
     expect_revision: int = 0
     data_lost: bool = False
+    add_labels: dict[str, str] = field(default_factory=dict)
+    remove_labels: tuple[str, ...] = ()
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -72,6 +78,8 @@ class ApplyVmRequest(Value, frozen=True):
     from_snapshot: str = ""
     expect_revision: int = 0
     data_lost: bool = False
+    add_labels: dict[str, str] = field(default_factory=dict)
+    remove_labels: tuple[str, ...] = ()
 
 
 class ApplyVmReply(Value, frozen=True):

@@ -27,7 +27,7 @@ NAME_OPTIONS = frozenset(
         *("pool", "store", "new_volume", "network", "networks", "bridge", "subnet"),
         *("security_group", "security_groups", "dns_server", "dns_servers"),
         *("apart", "together", "prefer_apart", "prefer_together"),
-        *("boot_order", "cpu_model", "sender", "recipients"),
+        *("boot_order", "cpu_model", "sender", "recipients", "remove_label", "remove_labels"),
     )
 )
 """The options of commands and modules whose values cannot contain spaces or commas."""

@@ -65,7 +65,7 @@ async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observati
     )
     # An interrupted migration can have left the newest data in temporary overlays.
     await restore_source(ports, vm)
-    kept = {snapshot.name for snapshot in retained_snapshots(vm)}
+    kept = {snapshot.name for snapshot in retained_snapshots(vm, state.level)}
     if observed is not None:
         await keep_replica(ports, vm)
         for snapshot in await backend.snapshots(vm.uuid):

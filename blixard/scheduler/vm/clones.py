@@ -12,7 +12,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
-from blixard.scheduler.vm import hardware, identity, nics
+from blixard.scheduler.vm import hardware, identity, labels, nics
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -35,6 +35,13 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     if source is None:
         message = f"there is no VM {desired.clone_of} to clone"
         raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
+    inherited_labels = {
+        key: value
+        for key, value in source.spec.labels.items()
+        if "labels" not in desired.given
+        and key not in {*desired.add_labels, *desired.remove_labels}
+    }
+    desired = labels.with_edited_labels(desired, source.spec.labels)
     disks, copies = _clone_disks(state, source, desired)
     cloning = _plan_disk_copy(state, source, desired, copies)
     if reason := unreachable_reason(state, source.node):
@@ -81,6 +88,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         warnings=(
             *creation.warnings,
             *_crash_consistency_warnings(source, desired),
+            *labels.inherited_label_warnings(vm.name, source.name, inherited_labels),
             *(
                 f"volume {name} is not cloned, because it was attached after the snapshot"
                 for name in source.snapshot_scope(desired.from_snapshot).later_volumes

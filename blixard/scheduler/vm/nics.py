@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Sequence, Set
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence, Set
 from itertools import count
 
 from msgspec import UNSET
@@ -27,23 +28,50 @@ def assign_macs(
 ) -> tuple[NicSpec, ...]:
     """Return the requested interfaces of a VM, each with a MAC.
 
-    Requested interfaces are matched with the current interfaces by list position. An interface
-    without a MAC keeps its current MAC, unless the request gives that MAC to another interface.
-    Repeating a request therefore changes nothing. An interface also keeps its MAC if the request
-    changes its network. A generated MAC is derived from the VM's name, so a dry run shows the real
-    MAC, and a VM that is deleted and recreated gets the same MAC.
+    An interface without a MAC keeps the MAC of the current interface that it matches, so repeating
+    a request changes nothing. A generated MAC is derived from the VM's name, so a dry run shows the
+    real MAC, and a VM that is deleted and recreated gets the same MAC.
 
     :param current: the current interfaces; empty for a new VM.
     """
     taken = {nic.mac for nic in requested} | {nic.mac for nic in current}
-    given = {nic.mac for nic in requested}
+    kept_macs = _kept_macs(requested, current)
     free_macs = _free_macs(state, name, taken)
     assigned = []
     for position, nic in enumerate(requested):
-        kept = current[position].mac if position < len(current) else ""
-        mac = nic.mac or (kept if kept not in given else "") or next(free_macs)
+        mac = nic.mac or kept_macs.get(position) or next(free_macs)
         assigned.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
     return tuple(assigned)
+
+
+def _kept_macs(requested: Sequence[NicSpec], current: Sequence[NicSpec]) -> dict[int, str]:
+    """Match the requested interfaces that have no MAC, and return their MACs by position.
+
+    Interfaces on the same network match first, and their addresses, forwards or order tell them
+    apart. A remaining interface matches by position, so it keeps its MAC on another network.
+    """
+    given = {nic.mac for nic in requested}
+    new = {position: nic for position, nic in enumerate(requested) if not nic.mac}
+    old = {position: nic for position, nic in enumerate(current) if nic.mac not in given}
+    macs: dict[int, str] = {}
+
+    def match_by(key_of: Callable[[int, NicSpec], object]) -> None:
+        for position, nic in tuple(new.items()):
+            key = key_of(position, nic)
+            if key and (matches := [at for at in old if key_of(at, old[at]) == key]):
+                macs[position] = old.pop(matches[0]).mac
+                del new[position]
+
+    match_by(lambda _, nic: nic.address and (nic.network, nic.address))
+    match_by(lambda _, nic: forwards.forwarded_ports([nic]))
+    if len(requested) == len(current):
+        # An interface that joins or leaves a network in place must not shift the others there.
+        growth = Counter(nic.network for nic in new.values())
+        growth.subtract(nic.network for nic in old.values())
+        match_by(lambda position, nic: growth[nic.network] and (nic.network, position))
+    match_by(lambda _, nic: nic.network)
+    match_by(lambda position, _: (position,))
+    return macs
 
 
 def fresh_nics(old_nics: Sequence[NicSpec]) -> tuple[NicSpec, ...]:

@@ -11,7 +11,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord, UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec
 from blixard.scheduler.placement import filters as placement
-from blixard.scheduler.vm import addresses, nics
+from blixard.scheduler.vm import addresses, labels, nics
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.network.usage import networks_on
@@ -64,6 +64,8 @@ def plan_undelete(
     warnings += filter(
         None, (placement.placement_violation(state, vm), unreachable_reason(state, vm.node))
     )
+    if name != vm.name:
+        warnings += labels.inherited_label_warnings(name, vm.name, vm.spec.labels)
     body = UndeleteVm(
         uuid=vm.uuid,
         expect_revision=vm.revision,

@@ -36,6 +36,7 @@ from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transf
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.pools.failover import ha_warnings
+from blixard.state.vm import retention
 from blixard.state.vm.snapshots import volume_change_blocker
 
 _EMPTY = VmSpec()
@@ -63,6 +64,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `explain`: report for each node why it was or was not chosen for a new VM.
     - `has_saved_spec`: the spec comes from a backup or an archive. The VM is then created even if
       the cluster cannot provide its high availability yet.
+    - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     """
 
     spec: VmSpec
@@ -84,6 +86,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     new_tenant: str = ""
     explain: bool = False
     has_saved_spec: bool = False
+    add_labels: dict[str, str] = msgspec.field(default_factory=dict)
+    remove_labels: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -156,7 +160,7 @@ def given_fields(spec: VmSpec, mask: tuple[str, ...]) -> frozenset[str]:
     return frozenset([field.name for field in differing(_EMPTY, spec) if field.name != "name"])
 
 
-def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
+def plan_delete(state: ClusterState, record: VmRecord | None, desired: DesiredVm) -> VmPlan:
     """Plan the deletion of a VM. Nothing to do if the VM is gone or already being deleted."""
     escalates = record is not None and desired.force and not record.stop_force
     if record is None or (record.deleting and not escalates):
@@ -168,7 +172,17 @@ def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
         expect_revision=record.revision,
     )
     before = DeclaredVm(record.spec, effective_power(record), record.user_data_fingerprint)
-    return VmPlan(body=body, before=before, actions=("delete",))
+    warnings = _lost_snapshot_warnings(state, record)
+    return VmPlan(body=body, before=before, actions=("delete",), warnings=warnings)
+
+
+def _lost_snapshot_warnings(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
+    """Warn about the snapshots that are lost although the VM is retained."""
+    retained = retention.retained_snapshots(vm, state.level)
+    lost = ", ".join(snapshot.name for snapshot in vm.kept_snapshots if snapshot not in retained)
+    if not (lost and retention.seconds_for(state, vm)):
+        return ()
+    return (f"VM {vm.name} can be undeleted, but these snapshots are deleted permanently: {lost}",)
 
 
 def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:

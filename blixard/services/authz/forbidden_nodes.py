@@ -15,8 +15,9 @@ def forbidden_nodes_for_new_vm(ctx: CallContext, spec: VmSpec) -> frozenset[str]
     state = ctx.node_ctx.state
     if not any("node" in policy.text for policy in state.policies.values()) or state.vm(spec.name):
         return frozenset()
+    labels = spec.labels | getattr(ctx.call.request, "add_labels", {})
     vm = Resource(
-        kind="vm", name=spec.name, tenant=ctx.new_vm_owner(), labels=policy_labels(spec.labels)
+        kind="vm", name=spec.name, tenant=ctx.new_vm_owner(), labels=policy_labels(labels)
     )
     method = "VmService/CreateVm"
     return frozenset(

@@ -199,7 +199,8 @@ def policy_labels(labels: Mapping[str, str]) -> tuple[str, ...]:
 
 def _request_labels(request: Any) -> tuple[str, ...]:
     spec = getattr(request, "spec", None)
-    return policy_labels(spec.labels) if isinstance(spec, VmSpec) else ()
+    added = getattr(request, "add_labels", {})
+    return policy_labels(spec.labels | added) if isinstance(spec, VmSpec) else ()
 
 
 def default_tenant(principal: Principal) -> str:

@@ -22,6 +22,7 @@ from blixard.model.security_group import (
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.resources import new_owner
 from blixard.services.base.yaml_text import dump
+from blixard.services.security_groups.edits import with_edits
 from blixard.services.validation.security_groups import FIELDS, normalize_addresses, normalize_rules
 from blixard.state.cluster import ClusterState
 
@@ -118,7 +119,9 @@ def _unmatched_selectors(state: ClusterState, record: SecurityGroupRecord) -> It
 
 def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> SecurityGroupSpec:
     """Return the old definition with the requested fields, in its canonical form."""
-    given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
+    has_edits = request.add is not None or request.remove is not None
+    fields = request.update_mask or (() if has_edits else FIELDS)
+    given = {field: getattr(request.spec, field) for field in fields}
     for direction in given.keys() & {"ingress", "egress"}:
         given[direction] = normalize_rules(given[direction], f"spec.{direction}")
         _check_no_dropped_group(getattr(old, direction), given[direction], f"spec.{direction}")
@@ -126,7 +129,8 @@ def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> Secur
             del given[direction]  # the order of rules has no effect
     if "allowed_addresses" in given:
         given["allowed_addresses"] = normalize_addresses(given["allowed_addresses"] or ()) or UNSET
-    return replace(old, **given)
+    spec = replace(old, **given)
+    return with_edits(spec, request) if has_edits else spec
 
 
 def _check_no_dropped_group(

@@ -16,6 +16,7 @@ from blixard.model.security_group import (
     PROTOCOLS,
     RULES_MAX,
     SERVICE_PORTS,
+    SecurityGroupEntries,
     SecurityGroupSpec,
     SecurityRule,
 )
@@ -50,6 +51,24 @@ def check_set_security_group(request: r.SetSecurityGroupRequest) -> None:
             raise invalid(field, f"too many rules ({len(rules)}): the maximum is {RULES_MAX}")
         normalize_rules(rules, field)
     normalize_addresses(spec.allowed_addresses or ())
+    normalize_entries(request.add, "add")
+    normalize_entries(request.remove, "remove")
+
+
+def normalize_entries(entries: SecurityGroupEntries | None, field: str) -> SecurityGroupEntries:
+    """Return the entries in their canonical form.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    if entries is None:
+        return SecurityGroupEntries()
+    return SecurityGroupEntries(
+        ingress=normalize_rules(entries.ingress, f"{field}.ingress"),
+        egress=normalize_rules(entries.egress, f"{field}.egress"),
+        allowed_addresses=normalize_addresses(
+            entries.allowed_addresses, f"{field}.allowed_addresses"
+        ),
+    )
 
 
 def extended_fields(spec: SecurityGroupSpec) -> Iterator[str]:
@@ -62,12 +81,13 @@ def extended_fields(spec: SecurityGroupSpec) -> Iterator[str]:
             yield field
 
 
-def normalize_addresses(texts: Sequence[str]) -> tuple[str, ...]:
+def normalize_addresses(
+    texts: Sequence[str], field: str = "spec.allowed_addresses"
+) -> tuple[str, ...]:
     """Return a group's allowed addresses in their canonical form and order.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
-    field = "spec.allowed_addresses"
     if len(texts) > ALLOWED_ADDRESSES_MAX:
         raise invalid(field, f"too many addresses: the maximum is {ALLOWED_ADDRESSES_MAX}")
     subnets = {_address(text, field) for text in texts}

@@ -16,6 +16,7 @@ from blixard.model.base import Value
 from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
+from blixard.model.list_edits import LIST_EDITS_LEVEL
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
@@ -47,6 +48,7 @@ _FIELD_LEVELS = {
     "backup_limits": c.INTEGRITY_LEVEL,
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
+    **dict.fromkeys(("add_labels", "remove_labels", "add", "remove"), LIST_EDITS_LEVEL),
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
     "keep_volumes": LOST_DISKS_LEVEL,
     "old_disk": OLD_DISK_RETURN_LEVEL,

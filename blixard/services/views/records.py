@@ -144,6 +144,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         platform=record.platform or 0,
         home=record.home or "",
         drill=record.drill.operation if record.drill else "",
+        was_undeleted=record.was_undeleted is True,
     )
 
 

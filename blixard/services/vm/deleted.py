@@ -49,7 +49,8 @@ async def list_deleted_vms(
     found = retention.find(ctx.node_ctx.state, request.name, tenant=request.tenant)
     matching = (deleted for deleted in found if request.node in {"", deleted.vm.node})
     page, token = paginate(sorted(matching, key=_sort_key), request, _sort_key)
-    return r.ListDeletedVmsReply(deleted_vms=tuple(map(_view, page)), next_page_token=token)
+    listed = tuple(_view(deleted, ctx.node_ctx.state.level) for deleted in page)
+    return r.ListDeletedVmsReply(deleted_vms=listed, next_page_token=token)
 
 
 async def undelete_vm(ctx: CallContext, request: r.UndeleteVmRequest) -> r.UndeleteVmReply:
@@ -131,7 +132,7 @@ def _sort_key(deleted: DeletedVmRecord) -> tuple[str, int, str]:
     return deleted.vm.name, deleted.deleted_at_ms, deleted.vm.uuid
 
 
-def _view(deleted: DeletedVmRecord) -> DeletedVm:
+def _view(deleted: DeletedVmRecord, level: int) -> DeletedVm:
     vm = deleted.vm
     state = DeletedVmState.PURGING if deleted.purging else DeletedVmState.RETAINED
     return DeletedVm(
@@ -145,7 +146,7 @@ def _view(deleted: DeletedVmRecord) -> DeletedVm:
         expires_at_ms=deleted.expires_at_ms,
         size_bytes=deleted.size_bytes,
         disk_mib=root_disk(vm).size_mib,
-        snapshots=tuple(snapshot.name for snapshot in retention.retained_snapshots(vm)),
+        snapshots=tuple(snapshot.name for snapshot in retention.retained_snapshots(vm, level)),
         volumes=tuple(disk.volume for disk in vm.spec.disks),
         tenant=vm.owner,
     )

@@ -52,6 +52,13 @@ _SPEC = {
         v.mask, {"items": {"type": "string", "enum": sorted(set(BY_NAME) - {"name"})}}
     ),
 }
+_LABEL_EDITS = {
+    "add_labels": SPEC["labels"],
+    "remove_labels": Rule(
+        lambda keys, field: SPEC["labels"].check(dict.fromkeys(keys, ""), field),
+        {"items": {"type": "string", **SPEC["labels"].keywords["propertyNames"]}},
+    ),
+}
 _NEW_VM = {**OWNER, **_SPEC, "power": NEW_POWER}
 _STOP = {**NAME, "timeout_seconds": seconds(STOP_SECONDS_MAX)}
 _SNAPSHOT = {**NAME, "snapshot": VM_NAME}
@@ -65,12 +72,16 @@ def _check_create_vm(request: r.CreateVmRequest) -> None:
     check_boot_source(request.spec)
 
 
-def _check_update_vm(request: r.UpdateVmRequest) -> None:
-    v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
+def _check_update_vm(request: r.UpdateVmRequest | r.ApplyVmRequest) -> None:
+    given = given_fields(request.spec, request.update_mask)
+    v.vm_spec(request.spec, given)
+    for key in request.remove_labels:
+        if key in request.add_labels or ("labels" in given and key in request.spec.labels):
+            raise invalid("remove_labels", f"the label {key} cannot be both set and removed")
 
 
 def _check_apply_vm(request: r.ApplyVmRequest) -> None:
-    v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
+    _check_update_vm(request)
     clone_checks.check_clone_and_rename(request)
 
 
@@ -107,7 +118,7 @@ RPCS = (
     Rpc(
         r.UpdateVmRequest,
         bound(VmService, lambda s: with_guest_warnings(s.update_vm)),
-        {**_SPEC, **_NEW_OWNER},
+        {**_SPEC, **_NEW_OWNER, **_LABEL_EDITS},
         check=_check_update_vm,
     ),
     Rpc(
@@ -117,6 +128,7 @@ RPCS = (
             **OWNER,
             **_NEW_OWNER,
             **_SPEC,
+            **_LABEL_EDITS,
             "stop_timeout_seconds": seconds(STOP_SECONDS_MAX),
             "clone_of": optional(VM_NAME),
             "from_snapshot": optional(VM_NAME),

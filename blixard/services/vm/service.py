@@ -125,6 +125,8 @@ class VmService:
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             platform=request.platform,
             new_tenant=request.new_tenant,
+            add_labels=request.add_labels,
+            remove_labels=request.remove_labels,
             home=request.home,
         )
         if not request.data_lost:
@@ -149,6 +151,8 @@ class VmService:
             tenant=ctx.new_vm_owner(request.clone_of),
             excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
             new_tenant=request.new_tenant,
+            add_labels=request.add_labels,
+            remove_labels=request.remove_labels,
             explain=request.dry_run,
         )
         if not request.data_lost:
@@ -254,9 +258,10 @@ class VmService:
         )
 
         encoded_vm = b""
+        warnings: tuple[str, ...] = ()
 
         def decide(state: ClusterState) -> Decision:
-            nonlocal encoded_vm
+            nonlocal encoded_vm, warnings
             _require_vm(state, request.name, "name")
             record = state.vm(request.name)
             assert record is not None
@@ -269,7 +274,9 @@ class VmService:
                     _delete_blocker(record, state),
                     field="force",
                 )
-            return Decision(body=plan_vm(state, desired).body, memo=encoded_vm)
+            planned = plan_vm(state, desired)
+            warnings = planned.warnings
+            return Decision(body=planned.body, memo=encoded_vm)
 
         outcome = await ctx.commit(decide)
         memo = encoded_vm if outcome is None else outcome.memo
@@ -277,8 +284,8 @@ class VmService:
         # `decide` stored with the command's result (`memo`). Results that Blixard 0.3.0 stored have
         # no such copy.
         if memo and _resulting_record(ctx.node_ctx, outcome, request.name) is None:
-            return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
-        return _reply(ctx.node_ctx, outcome, request.name)
+            return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm), warnings=warnings)
+        return replace(_reply(ctx.node_ctx, outcome, request.name), warnings=warnings)
 
     async def list_vms(self, ctx: CallContext, request: r.ListVmsRequest) -> r.ListVmsReply:
         """List the VMs that match every filter, sorted by name."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.model.deleted_vm import RETAINED_SNAPSHOTS_LEVEL
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import (
@@ -47,14 +48,21 @@ def seconds_for(state: ClusterState, vm: VmRecord) -> int | UnsetType:
     return UNSET if vm.clone_of or vm.drill else state.vm_retention_seconds or UNSET
 
 
-def retained_snapshots(vm: VmRecord) -> tuple[SnapshotRecord, ...]:
+def retained_snapshots(vm: VmRecord, level: int) -> tuple[SnapshotRecord, ...]:
     """Return the snapshots that outlast the VM's deletion.
 
     Snapshots are also stored in the VM's volumes, which other VMs can attach after the deletion.
-    A VM with volumes therefore keeps no snapshots.
+    A snapshot that includes a volume is therefore not retained.
     """
-    snapshots = () if vm.spec.disks else vm.kept_snapshots
-    return tuple(snapshot for snapshot in snapshots if snapshot.state is SnapshotState.READY)
+    volumes = {disk.volume for disk in vm.spec.disks}
+    if volumes and level < RETAINED_SNAPSHOTS_LEVEL:
+        return ()
+    return tuple(
+        snapshot
+        for snapshot in vm.kept_snapshots
+        if snapshot.state is SnapshotState.READY
+        and volumes.issubset(vm.snapshot_scope(snapshot.name).later_volumes)
+    )
 
 
 def find(
@@ -84,7 +92,7 @@ def retain(state: ClusterState, command: c.Command, body: RetainVm) -> RuleResul
     if not vm.retention_seconds:
         raise Refused(Code.CONFLICT, f"VM {vm.name} is not to be retained")
     deleted = DeletedVmRecord(
-        vm=_with_known_damage(state, _at_rest(vm), vm),
+        vm=_with_known_damage(state, _at_rest(vm, state.level), vm),
         deleted_at_ms=state.clock_ms,
         expires_at_ms=state.clock_ms + vm.retention_seconds * 1000,
         size_bytes=body.size_bytes,
@@ -97,8 +105,11 @@ def retain(state: ClusterState, command: c.Command, body: RetainVm) -> RuleResul
     return _put(vm_table.remove(state, vm), deleted), vm.uuid
 
 
-def _at_rest(vm: VmRecord) -> VmRecord:
+def _at_rest(vm: VmRecord, level: int) -> VmRecord:
     """Return the record of a stopped VM that has no domain, no replicas and no pending request."""
+    snapshots, scopes = retained_snapshots(vm, level), vm.snapshot_scopes
+    if vm.spec.disks:
+        scopes = {name: vm.snapshot_scope(name) for name in sorted(s.name for s in snapshots)}
     return replace(
         vm,
         revision=vm.revision + 1,
@@ -106,8 +117,8 @@ def _at_rest(vm: VmRecord) -> VmRecord:
         power=Power.STOPPED,
         # A power generation must not repeat: a snapshot can hold the mark of a failed revert.
         report=VmReport(power_generation=vm.power_generation),
-        snapshots=retained_snapshots(vm) or UNSET,
-        snapshot_scopes=vm.snapshot_scopes if retained_snapshots(vm) else UNSET,
+        snapshots=snapshots or UNSET,
+        snapshot_scopes=scopes if snapshots else UNSET,
         disk_damage=tuple(damage for damage in vm.disk_damage or () if not damage.volume) or UNSET,
         deleting=False,
         stop_force=False,

@@ -41,3 +41,17 @@ async def test_a_rule_is_shown_as_it_is_typed(run: Run, cluster: ApiNode) -> Non
     assert rule in shown and "10.0.0.9/32" in shown
     await run("security-group", "update", "lb", "--allowed-address", "")
     assert not cluster.node.state.security_groups["lb"].spec.allowed_addresses
+
+
+async def test_single_rules_and_labels_are_edited(run: Run, cluster: ApiNode) -> None:
+    await run("security-group", "create", "db", "--ingress", "protocol=tcp,ports=22,443")
+    edits = ("--add-ingress", "protocol=udp,ports=53", "--remove-ingress", "protocol=tcp,ports=ssh")
+    await run("security-group", "update", "db", *edits)
+    rules = cluster.node.state.security_groups["db"].spec.ingress
+    assert [rule.ports for rule in rules] == ["443", "53"]
+    assert (await run("security-group", "update", "db", "--add-ingress", "")).code == 2
+
+    await cluster.node.upload(b"boot" * 1024, name="base")
+    await run("vm", "create", "db1", "--image", "base", "--labels", "env=prod,trial=1")
+    await run("vm", "update", "db1", "--add-label", "owner=dba", "--remove-label", "trial")
+    assert cluster.node.vm("db1").spec.labels == {"env": "prod", "owner": "dba"}

@@ -10,6 +10,7 @@ import pytest
 from ansible.parsing.vault import VaultLib, VaultSecret
 
 from tests.collection.conftest import Play
+from tests.collection.modules.conftest import SMALL, Task, names
 from tests.support.programs.daemon import DaemonProcess
 
 
@@ -39,3 +40,30 @@ def test_action_plugins_handle_options_files_and_secrets(
     assert "+++ after: vm a" in output
     assert output.count("images.example/a.raw") >= 2, "the non-secret part of a URL is shown"
     assert output.count(f"PUT {tmp_path}/one.raw") == 1, "content that the cluster has is not sent"
+
+
+@pytest.mark.long
+def test_an_empty_connection_option_deletes_nothing(
+    daemon: DaemonProcess, play: Play, task: Task
+) -> None:
+    def refused(environment: dict[str, str | None], **options: str) -> dict[str, object]:
+        return {
+            "blixard.core.blixard_vm": {"name": "kept", "state": "absent", **options},
+            "environment": environment,
+            "register": "deletion",
+            "failed_when": "'does not fall back' not in deletion.msg",
+        }
+
+    task("vm", name="kept", **SMALL)
+    tasks: list[dict[str, object]] = [
+        refused({}, endpoint=""),
+        refused({}, endpoint="", transport="target"),
+        refused({"BLIXARD_ENDPOINT": None}),
+        refused({"BLIXARD_TOKEN": "of-an-admin"}, token=""),
+        {"blixard.core.blixard_vm_info": {"endpoint": ""}},
+        {"blixard.core.blixard_vm": {"name": "other", "state": "absent", "token": ""}},
+    ]
+    done = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint, ANSIBLE_STDOUT_CALLBACK="default")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "endpoint: has no value" in done.stdout + done.stderr
+    assert names(task) == ["kept"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import product
 from typing import Any
 
 import pytest
@@ -10,8 +11,10 @@ import pytest
 from ansible_collections.blixard.core.plugins.module_utils import _argspec, _policy, _token
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils._deletions import DELETING_STATES
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
     WIDENING_OPTIONS,
+    check_connection,
     check_missing_values,
 )
 from ansible_collections.blixard.core.tests.unit.values import options
@@ -48,7 +51,8 @@ HARMLESS = {
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
     "ceph_data_pool ceph_namespace ceph_secure",
     "RECOVERY_POINT_INFO": "node store_timeout",
-    "SECURITY_GROUP": "description ingress.description egress.description",
+    "SECURITY_GROUP": "description ingress.description egress.description "
+    "remove_ingress.description remove_egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
@@ -58,7 +62,7 @@ HARMLESS = {
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
     "on_crash pool image_streaming stop_timeout wait_for wait_for_console node "
-    "clone_of from_snapshot new_name new_tenant",
+    "clone_of from_snapshot new_name new_tenant remove_labels",
     "VM_ADOPT": "name vcpus memory disk",
     "VM_COPY": "src content",
     "VM_EXEC": "argv shell stdin env",
@@ -71,15 +75,22 @@ HARMLESS = {
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
-    "agent all_vms at_once balance can_miss cipher_suite concurrency copies data_lost deadline "
+    "agent all_vms at_once balance can_miss cipher_suite concurrency data_lost deadline "
     "direction disk_only every exec_timeout fail_fast format full host_address host_is_off include "
-    "include_inactive include_witness insecure keep_identity leader limit live moves network "
+    "include_inactive include_witness insecure keep_identity leader limit live moves "
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
     "with_backups"
 )
 """The names of the options whose default neither grants access nor destroys data."""
+
+OTHER_STATES = (
+    "present verified restored disk_restored file_restored initialized undeleted armed disarmed "
+    "cancelled active cordoned drained synchronized resolved paused resumed started stopped "
+    "restarted running adopted"
+)
+"""The states that delete nothing without a further option."""
 
 REFUSED = {
     "DELETED_VM": "uuid",
@@ -88,13 +99,17 @@ REFUSED = {
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "
     "ingress.group egress.group "
+    "purge_ingress purge_egress purge_allowed_addresses "
+    "remove_ingress.protocol remove_ingress.ports remove_ingress.address remove_ingress.label "
+    "remove_egress.protocol remove_egress.ports remove_egress.address remove_egress.label "
+    "remove_ingress.group remove_egress.group "
     "egress.protocol egress.ports egress.address egress.label",
     "TOKEN": "tenants ttl",
-    "VM": "security_groups",
+    "VM": "security_groups purge_labels",
     "VM_RECOVER": "old_disk",
     "VM_RECREATE_DISK": "volume",
     "VM_SNAPSHOT": "keep.prefix",
-    "VMS": "defaults.security_groups vms.security_groups",
+    "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels",
 }
 
 
@@ -125,6 +140,9 @@ def arguments_with(spec: Mapping[str, Any], path: str, value: object) -> dict[st
 def test_every_optional_option_is_classified(module: str) -> None:
     paths = set(optional_paths(SPECS[module]["argument_spec"])) - set(_argspec.CONNECTION_ENV)
     if module == "VMS":  # these suboptions are the options of VM
+        for path in paths:
+            if (option := path.partition(".")[2]) and path not in WIDENING_OPTIONS[module]:
+                assert option in HARMLESS["VM"].split() or option in {"state", "force", "data_lost"}
         paths = {path for path in paths if "." not in path}
     assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
         "add a new option to WIDENING_OPTIONS or to HARMLESS"
@@ -151,7 +169,14 @@ def test_null_is_refused_or_reported(module: str) -> None:
 
     refused = set()
     for path in WIDENING_OPTIONS[module]:
-        assert check(path, "a") == check(path, 0) == check(path, []) == []
+        assert check(path, "a") == check(path, 0) == []
+        assert bool(check(path, [])) == (path == "tenants")
+        if "purge_" in path or path in {"volume", "old_disk"}:
+            for missing in ("", None):
+                with pytest.raises(ApiError, match="has no value"):
+                    check(path, missing)
+            refused.add(path)
+            continue
         (warning,) = check(path, "")
         assert warning.startswith(f"{path}: has no value")
         try:
@@ -167,10 +192,54 @@ def test_a_rule_without_fields_is_refused() -> None:
     assert caught.value.field == "ingress[1]"
 
 
-def test_a_deletion_reports_only_a_missing_tenant() -> None:
-    arguments = {"state": "absent", "tenant": None, "vlan": None}
-    (warning,) = check_missing_values(_argspec.NETWORK, arguments)
-    assert warning.startswith("tenant: ")
+def test_a_deletion_ignores_missing_settings() -> None:
+    assert check_missing_values(_argspec.NETWORK, {"state": "absent", "vlan": None}) == []
+
+
+@pytest.mark.parametrize("module", SPECS)
+def test_no_deleting_state_accepts_a_missing_tenant(module: str) -> None:
+    spec = SPECS[module]["argument_spec"]
+    states = set(spec.get("state", {}).get("choices", ()))
+    assert states <= {*DELETING_STATES, *OTHER_STATES.split()}, "classify the new state"
+    scope = {"tenant", "tenants", "uuid"}.intersection(optional_paths(spec))
+    for state, option, missing in product(states & set(DELETING_STATES), scope, ("", None)):
+        with pytest.raises(ApiError, match=f"{option}: has no value"):
+            check_missing_values(SPECS[module], {"state": state, option: missing})
+
+
+@pytest.mark.parametrize(
+    ("module", "arguments", "field"),
+    [
+        ("VMS", {"purge": "yes", "defaults": {"tenant": None}}, "defaults.tenant"),
+        ("VMS", {"purge": True, "defaults": None}, "defaults"),
+        ("VMS", {"vms": [{"state": " Absent", "tenant": ""}]}, "vms[0].tenant"),
+        ("VMS", {"defaults": {"state": "absent"}, "vms": [{"state": ""}]}, "vms.state"),
+        ("BACKUP", {"state": "restored", "replace": True, "new_name": ""}, "new_name"),
+        ("VM_SNAPSHOT", {"state": "pruned", "keep": {"last": 1, "within": ""}}, "keep.within"),
+        ("TOKEN", {"state": "absent", "tenants": []}, "tenants"),
+    ],
+)
+def test_a_missing_value_fails_a_deletion(
+    module: str, arguments: dict[str, Any], field: str
+) -> None:
+    with pytest.raises(ApiError) as caught:
+        check_missing_values(SPECS[module], arguments)
+    assert caught.value.field == field
+
+
+@pytest.mark.parametrize("missing", ["", None])
+@pytest.mark.parametrize(("option", "variable"), _argspec.CONNECTION_ENV.items())
+def test_every_connection_option_is_classified(
+    option: str, variable: str, missing: str | None
+) -> None:
+    assert check_connection({}, {}, lambda _: True, True) == []
+    assert check_connection({option: "a"}, {variable: missing}, lambda _: True, True) == []
+    for given in (({option: missing}, {}), ({}, {variable: missing})):
+        assert len(check_connection(*given, lambda _: True, False)) == (option != "caller")
+        assert len(check_connection(*given, lambda _: False, True)) == (option == "endpoint")
+        if option not in {"caller", "ca_file"}:
+            with pytest.raises(ApiError, match=f"does not fall back to {variable}"):
+                check_connection(*given, lambda _: True, True)
 
 
 def test_a_vm_of_a_set_inherits_a_missing_value() -> None:

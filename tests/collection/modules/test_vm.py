@@ -152,3 +152,9 @@ def test_image_streaming_is_set_per_vm_and_per_cluster(task: Task) -> None:
     assert task("cluster", images={"streaming": True})["changed"]
     assert not task("cluster", images={"streaming": True})["changed"]
     assert task("cluster", images={"streaming": False})["images"]["streaming"] is False
+
+
+def test_a_new_vm_does_not_count_as_undeleted(task: Task) -> None:
+    task("vm", name="successor", **SMALL)
+    result = task("deleted_vm", fails=True, name="successor", state="undeleted")
+    assert result["error"]["reason"] == "deleted_vm_not_found"

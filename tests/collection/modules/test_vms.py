@@ -32,7 +32,7 @@ def test_a_set_is_planned_created_and_then_unchanged(task: Task) -> None:
     assert created[-1]["spec"]["labels"] == {"set": "web", "a": "1", "b": "2"}
     again = task("vms", **options)
     assert (again["changed"], again["diff"], again["msg"]) == (False, [], "12 VMs unchanged")
-    assert task("vms", **{**options, "vms": []})["msg"] == "12 VMs purged"
+    assert task("vms", **{**options, "vms": []})["msg"] == f"12 VMs purged ({', '.join(expected)})"
 
 
 def test_purge_stays_within_labels_and_tenant(task: Task) -> None:
@@ -81,3 +81,15 @@ def test_remaining_vms_are_skipped_when_the_cluster_is_unreachable(
     gone = f"unix://{short_dir}/api.sock"
     result = task("vms", fails=True, endpoint=gone, vms=vm_entries("a", "b", "c"), concurrency=1)
     assert result["msg"].startswith("1 VM failed, 2 VMs skipped")
+
+
+def test_purge_stays_within_the_tenants_of_the_listed_vms(task: Task) -> None:
+    for name, tenant in (("r1", "red"), ("b0", "blue"), ("d1", "default")):
+        task("vm", name=name, tenant=tenant, labels={"set": "web"}, **SMALL)
+    for check in (True, False):
+        result = task("vms", check=check, vms=[{"name": "b1", "tenant": "blue"}], **SET)
+        assert result["msg"].endswith("purged (b0)")
+        assert "does not delete d1 (tenant default), r1 (tenant red)" in result["warnings"][-1]
+    assert not task("vms", vms=vm_entries("b1"), **SET)["changed"]
+    assert task("vms", vms=[], **SET)["msg"] == "1 VM purged (d1)"
+    assert names(task) == ["b1", "r1"]

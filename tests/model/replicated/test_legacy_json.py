@@ -60,8 +60,9 @@ NEWER_FIELDS_BY_REQUEST = {
 JoinClusterRequest and RenewCertificateRequest have always had `certificate_request`.
 """
 FIELDS_OF_LEVEL_21 = {
-    r.UpdateVmRequest: {"data_lost"},
-    r.ApplyVmRequest: {"data_lost"},
+    r.UpdateVmRequest: {"data_lost", "add_labels", "remove_labels"},
+    r.ApplyVmRequest: {"data_lost", "add_labels", "remove_labels"},
+    r.SetSecurityGroupRequest: {"add", "remove"},
     r.DeleteVmBackupsRequest: {"data_lost"},
     r.DeleteOldDiskRequest: {"data_lost"},
     r.RestoreVmRequest: {"keep_volumes"},

@@ -70,9 +70,9 @@ def test_mac_requested_for_another_interface_is_not_kept_as_well() -> None:
     first, second, third = assign_macs(
         BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), current
     )
-    assert second.mac == B
-    assert len({A, B, C, first.mac, third.mac}) == 5, "generated MACs are new"
-    assert all(nic.mac.startswith("52:54:00:") for nic in (first, third))
+    assert (first.mac, second.mac) == (C, B)
+    assert third.mac not in {A, B, C}, "generated MACs are new"
+    assert third.mac.startswith("52:54:00:")
 
 
 def test_generated_macs_derive_from_the_name_and_avoid_those_in_use() -> None:
@@ -115,3 +115,32 @@ def test_existing_interfaces_are_not_validated_again() -> None:
             on_removed_network,
             (*on_removed_network.spec.nics, NicSpec(network="old", mac=B)),
         )
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "origins"),
+    [
+        ("ab", "b", "1"),
+        ("ab", "ba", "10"),
+        ("ab", "cab", "-01"),
+        ("ab", "bc", "1-"),
+        ("abb", "bb", "12"),
+        ("abb", "bbc", "12-"),
+        ("bb", "ab", "01"),
+        ("ab", "bb", "01"),
+    ],
+)
+def test_interfaces_are_matched_by_network(before: str, after: str, origins: str) -> None:
+    """Each letter is a network. `origins` has the former positions, with - for a new interface."""
+    current = assign_macs(BASE, "web1", [NicSpec(network=name) for name in before], ())
+    requested = [NicSpec(network=name) for name in after]
+    changed = assign_macs(BASE, "web1", requested, current)
+    positions = {nic.mac: str(position) for position, nic in enumerate(current)}
+    assert "".join(positions.get(nic.mac, "-") for nic in changed) == origins
+    assert assign_macs(BASE, "web1", requested, changed) == changed
+
+
+def test_an_address_tells_interfaces_on_one_network_apart() -> None:
+    requested = [NicSpec(network="nat", address=f"10.0.0.{number}") for number in (2, 3)]
+    current = assign_macs(BASE, "web1", requested, ())
+    assert assign_macs(BASE, "web1", requested[1:], current) == current[1:]

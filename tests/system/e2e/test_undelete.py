@@ -67,11 +67,16 @@ def test_undeleted_guest_has_all_its_state(node: DaemonProcess, guest_image: Pat
         client.create_snapshot(NAME, "s1")
         client.wait_snapshot(NAME, "s1", timeout_seconds=SECONDS)
         in_guest(client, f"dd if=/dev/zero of={ROOT} bs=1M seek=200 count=1 conv=fsync,notrunc")
+        client.update_vm(VmSpec(name=NAME, disks=(DiskSpec("data"),)))
+        in_guest(client, "until grep -qx data /sys/block/*/serial; do sleep 1; done")
+        client.create_snapshot(NAME, "with-volume")
+        client.wait_snapshot(NAME, "with-volume", timeout_seconds=SECONDS)
         delete(client, NAME)
         client.undelete_vm(NAME, new_name=RENAMED)
         client.revert_vm(RENAMED, "s1")
         client.wait_vm(RENAMED, [WaitCondition.RUNNING], timeout_seconds=SECONDS)
         assert virsh("domname", uuid).strip() == RENAMED
+        assert virsh("snapshot-list", uuid, "--name").split() == ["s1"]
         client.rename_vm(RENAMED, NAME)
         assert in_guest(client, read) == at_snapshot
 

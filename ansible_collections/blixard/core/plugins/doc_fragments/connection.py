@@ -22,6 +22,8 @@ options:
       - If not set, the environment variable E(BLIXARD_ENDPOINT) is used, with endpoints separated
         by commas. The variable can be shared with other clients of the cluster. Endpoints that the
         collection does not support, such as V(grpc://host:port), are skipped.
+      - In a task, an empty value causes a warning. A task that deletes data fails instead of
+        replacing an empty value with the environment variable. The same applies to O(token).
     type: list
     elements: str
     default:

@@ -69,8 +69,10 @@ options:
             default: user
           mac:
             description:
-              - MAC address, with colons or hyphens. It must be unique in the cluster. By default, the
-                interface at this position keeps its address, and a new interface gets a random address.
+              - MAC address, with colons or hyphens. It must be unique in the cluster. By default, an
+                existing interface keeps its address, and a new interface gets a generated address.
+              - An interface is recognized by its network, and otherwise by its position. To remove one
+                of several interfaces on the same network, give the MAC or IP address of those that stay.
             type: str
           address:
             description:
@@ -102,17 +104,30 @@ options:
                 default: 127.0.0.1
       labels: &id004
         description:
-          - The complete set of labels. Labels that are not listed are removed. Numbers are converted
-            to strings.
+          - The VM's labels. Labels that are not listed are removed, unless O(vms[].purge_labels=false).
+            Numbers are converted to strings.
         type: dict
-      user: &id005
+      purge_labels: &id005
+        description:
+          - Whether O(vms[].labels) replaces all labels. With V(false), the VM keeps its other labels,
+            including those that another task adds at the same time.
+          - The default is V(true).
+        type: bool
+        version_added: 0.17.0
+      remove_labels: &id006
+        description:
+          - The keys of labels to remove. The VM need not have them.
+        type: list
+        elements: str
+        version_added: 0.17.0
+      user: &id007
         description:
           - Name for the image's default user, which gets O(vms[].ssh_keys) and O(vms[].password). If
             omitted, the image chooses the name, such as C(debian).
           - The name is part of the user data. See O(vms[].ssh_keys).
         type: str
         version_added: 0.14.0
-      ssh_keys: &id006
+      ssh_keys: &id008
         description:
           - Public SSH keys to authorize for the image's default user. Each item is the text of one or
             more keys, or the path of a key file on the controller.
@@ -123,19 +138,19 @@ options:
             takes precedence.
         type: list
         elements: str
-      password: &id007
+      password: &id009
         description:
           - Password of the image's default user, in plain text or hashed with C(openssl passwd -6). The
             password is hashed on the controller, and is neither logged nor returned.
           - The password is intended for the console. Whether SSH accepts passwords depends on the image
             and on C(ssh_pwauth) in O(vms[].user_data).
         type: str
-      packages: &id008
+      packages: &id010
         description:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      disks: &id009
+      disks: &id011
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -157,6 +172,8 @@ options:
               - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
                 exist yet. An existing volume grows to this size.
             type: str
+            aliases:
+              - size_mib
           bus:
             description:
               - Bus of this volume. If omitted, the volume is on the bus of the root disk. Changes take
@@ -172,7 +189,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      placement: &id010
+      placement: &id012
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM. Changing the rules does not migrate any VM.
@@ -208,7 +225,7 @@ options:
               - Labels that the node must have.
             type: dict
             default: {}
-      protect: &id011
+      protect: &id013
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -228,25 +245,27 @@ options:
                 interval (RPO).
             type: str
             default: 1m
-      force: &id012
+            aliases:
+              - every_seconds
+      force: &id014
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      data_lost: &id013
+      data_lost: &id015
         description:
           - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
             own disks are lost, damaged or unreachable.
           - The default is V(false).
         type: bool
         version_added: 0.17.0
-      stop_timeout: &id014
+      stop_timeout: &id016
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id015
+      wait_for: &id017
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -271,11 +290,11 @@ options:
           - updated
           - disks_moved
           - applied
-      wait_for_console: &id016
+      wait_for_console: &id018
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id017
+      node: &id019
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -288,7 +307,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id018
+      clone_of: &id020
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -299,23 +318,23 @@ options:
             copied to V(data-web2), and V(web1-data) to V(web2-data). With O(vms[].disks), only the listed
             copies are created.
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
-          - This option is ignored if O(vms[].name) exists.
+          - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
-      from_snapshot: &id019
+      from_snapshot: &id021
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id020
+      description: &id022
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id021
+      deletion_protection: &id023
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id022
+      vcpus: &id024
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -323,7 +342,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id023
+      memory: &id025
         description:
           - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -332,14 +351,14 @@ options:
         type: str
         aliases:
           - memory_mib
-      max_vcpus: &id024
+      max_vcpus: &id026
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id025
+      max_memory: &id027
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
@@ -348,7 +367,7 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      cpu_model: &id026
+      cpu_model: &id028
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -356,7 +375,7 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      image: &id027
+      image: &id029
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
@@ -364,7 +383,7 @@ options:
             or network boot. Cannot be changed later.'
           - The default for a new VM is no image.
         type: str
-      disk: &id028
+      disk: &id030
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -373,13 +392,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id029
+      cdrom: &id031
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
             A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id030
+      image_streaming: &id032
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -392,7 +411,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id031
+      pool: &id033
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -400,7 +419,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id032
+      security_groups: &id034
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -410,21 +429,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id033
+      disk_rate_limit: &id035
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id034
+      disk_iops_limit: &id036
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id035
+      network_rate_limit: &id037
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -432,12 +451,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id036
+      hostname: &id038
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id037
+      user_data: &id039
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -446,7 +465,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id038
+      network_config: &id040
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -454,14 +473,14 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      dns_servers: &id039
+      dns_servers: &id041
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Cannot be changed later.
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id040
+      firmware: &id042
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -470,7 +489,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id041
+      graphics: &id043
         description:
           - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
             A new VM without an image gets vnc by default. Changes take effect at the next start.'
@@ -481,7 +500,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id042
+      os: &id044
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -495,7 +514,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id043
+      disk_bus: &id045
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -507,7 +526,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id044
+      nic_model: &id046
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -520,7 +539,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id045
+      clock: &id047
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -530,31 +549,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id046
+      tpm: &id048
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id047
+      secure_boot: &id049
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id048
+      hyperv: &id050
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id049
+      drivers: &id051
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id050
+      generation_id: &id052
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -562,26 +581,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id051
+      smbios_uuid: &id053
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id052
+      smbios_serial: &id054
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id053
+      secure_boot_2023: &id055
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id054
+      boot_order: &id056
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -590,7 +609,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id055
+      hardware_revision: &id057
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -598,7 +617,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      quiesce_replicas: &id056
+      quiesce_replicas: &id058
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -609,7 +628,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id057
+      quiesce_backups: &id059
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -619,7 +638,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id058
+      ha: &id060
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -633,7 +652,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id059
+      max_loss: &id061
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -642,7 +661,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id060
+      on_crash: &id062
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -652,7 +671,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id061
+      autostart: &id063
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -662,13 +681,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id062
+      autostart_order: &id064
         description:
           - Start order after the host boots. VMs with a lower number start first, and VMs with the same
             number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id063
+      autostart_delay: &id065
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -679,63 +698,65 @@ options:
       tenant: *id002
       nics: *id003
       labels: *id004
-      user: *id005
-      ssh_keys: *id006
-      password: *id007
-      packages: *id008
-      disks: *id009
-      placement: *id010
-      protect: *id011
-      force: *id012
-      data_lost: *id013
-      stop_timeout: *id014
-      wait_for: *id015
-      wait_for_console: *id016
-      node: *id017
-      clone_of: *id018
-      from_snapshot: *id019
-      description: *id020
-      deletion_protection: *id021
-      vcpus: *id022
-      memory: *id023
-      max_vcpus: *id024
-      max_memory: *id025
-      cpu_model: *id026
-      image: *id027
-      disk: *id028
-      cdrom: *id029
-      image_streaming: *id030
-      pool: *id031
-      security_groups: *id032
-      disk_rate_limit: *id033
-      disk_iops_limit: *id034
-      network_rate_limit: *id035
-      hostname: *id036
-      user_data: *id037
-      network_config: *id038
-      dns_servers: *id039
-      firmware: *id040
-      graphics: *id041
-      os: *id042
-      disk_bus: *id043
-      nic_model: *id044
-      clock: *id045
-      tpm: *id046
-      secure_boot: *id047
-      hyperv: *id048
-      drivers: *id049
-      generation_id: *id050
-      smbios_uuid: *id051
-      smbios_serial: *id052
-      secure_boot_2023: *id053
-      boot_order: *id054
-      hardware_revision: *id055
-      quiesce_replicas: *id056
-      quiesce_backups: *id057
-      ha: *id058
-      max_loss: *id059
-      on_crash: *id060
-      autostart: *id061
-      autostart_order: *id062
-      autostart_delay: *id063
+      purge_labels: *id005
+      remove_labels: *id006
+      user: *id007
+      ssh_keys: *id008
+      password: *id009
+      packages: *id010
+      disks: *id011
+      placement: *id012
+      protect: *id013
+      force: *id014
+      data_lost: *id015
+      stop_timeout: *id016
+      wait_for: *id017
+      wait_for_console: *id018
+      node: *id019
+      clone_of: *id020
+      from_snapshot: *id021
+      description: *id022
+      deletion_protection: *id023
+      vcpus: *id024
+      memory: *id025
+      max_vcpus: *id026
+      max_memory: *id027
+      cpu_model: *id028
+      image: *id029
+      disk: *id030
+      cdrom: *id031
+      image_streaming: *id032
+      pool: *id033
+      security_groups: *id034
+      disk_rate_limit: *id035
+      disk_iops_limit: *id036
+      network_rate_limit: *id037
+      hostname: *id038
+      user_data: *id039
+      network_config: *id040
+      dns_servers: *id041
+      firmware: *id042
+      graphics: *id043
+      os: *id044
+      disk_bus: *id045
+      nic_model: *id046
+      clock: *id047
+      tpm: *id048
+      secure_boot: *id049
+      hyperv: *id050
+      drivers: *id051
+      generation_id: *id052
+      smbios_uuid: *id053
+      smbios_serial: *id054
+      secure_boot_2023: *id055
+      boot_order: *id056
+      hardware_revision: *id057
+      quiesce_replicas: *id058
+      quiesce_backups: *id059
+      ha: *id060
+      max_loss: *id061
+      on_crash: *id062
+      autostart: *id063
+      autostart_order: *id064
+      autostart_delay: *id065
 """

@@ -10,9 +10,10 @@ import re
 
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import SPEC_FIELDS
 
-_PARENT = re.compile(r"^(spec|limits|placing)\.")
+_PARENT = re.compile(r"^(spec|limits|placing|add)\.")
 _OPTIONS = {
     **{field: option for option, field in SPEC_FIELDS.items() if field != option},
+    "add_labels": "labels",
     "deadline_seconds": "deadline",
     "console_text": "wait_for_console",
     "every_seconds": "every",
@@ -35,7 +36,7 @@ _IN_TEXT = re.compile(r"(?<!\S)(?<!quota )(?:spec\.)?({0})\b".format("|".join(_O
 
 def option_of(field: str) -> str:
     """Return the option for an API field, such as ``disks[0].size`` for ``spec.disks[0].size_mib``."""
-    field = _PARENT.sub("", field)
+    field = re.sub(r"^remove\.", "remove_", _PARENT.sub("", field))
     if "labels." in field or field.startswith("metadata."):  # the rest is the user's own key
         return field
     names = {**_OPTIONS, **_PLAIN_WORDS}

@@ -13,7 +13,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import diff
 
 def planned_vm(request: dict, fields: Iterable[str]) -> dict:
     """Return a VM with the keys of a real VM, from an ApplyVm request. Unknown `fields` of its spec are None."""
-    spec = {**dict.fromkeys(fields), "labels": {}, "nics": [], "disks": [], **request["spec"]}
+    spec = {**dict.fromkeys(fields), "labels": request.get("add_labels", {}), "nics": [], "disks": [], **request["spec"]}
     home = request.get("on_node", "").strip("*")
     return {
         "uuid": "",
@@ -51,13 +51,14 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
         "platform": 0,
         "home": home,
         "drill": "",
+        "was_undeleted": False,
     }
 
 
 def requested_changes(request: dict, vm: dict | None) -> dict:
     """Return a diff of the values that an ApplyVm request sets. `vm` is the existing VM, or None."""
     after = dict(request["spec"])
-    options = ("tenant", "on_node", "clone_of", "from_snapshot", "new_name", "new_tenant")
+    options = ("tenant", "on_node", "clone_of", "from_snapshot", "new_name", "new_tenant", "add_labels", "remove_labels")
     after.update({key.replace("on_node", "node"): request[key] for key in options if request.get(key)})
     if request["state"] != "present":
         after["power"] = {"started": "running", "restarted": "running"}.get(request["state"], request["state"])

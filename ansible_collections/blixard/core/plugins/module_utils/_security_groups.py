@@ -6,11 +6,17 @@
 
 from __future__ import annotations
 
+from typing import Mapping
+
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._conflicts import call_despite_conflicts
 from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
+
+RULE_LISTS = ("ingress", "egress", "remove_ingress", "remove_egress")
+"""The options that are lists of rules."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -22,12 +28,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if params["state"] == "absent":
         result = delete(client, "security group", "SecurityGroupService/DeleteSecurityGroup", params, check_mode)
         return dict(result, group=None)
-    spec = {field: params[field] for field in ("name", "description", "allowed_addresses") if params[field] is not None}
-    for field in ("ingress", "egress"):
-        if params[field] is not None:
-            spec[field] = [_rule(rule, f"{field}[{index}]") for index, rule in enumerate(params[field])]
-    request = {"spec": spec, "update_mask": list(spec), "tenant": params["tenant"] or "", "dry_run": check_mode}
-    reply = client.call("SecurityGroupService/SetSecurityGroup", request)
+    reply = call_despite_conflicts(client, "SecurityGroupService/SetSecurityGroup", _request(params, check_mode))
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
     return dict(result, group=reply["group"], warnings=reply.get("warnings", []))
 
@@ -39,9 +40,35 @@ def info(client: Client, params: dict) -> dict:
     return {"changed": False, "groups": groups, "msg": format_count(len(groups), "security group")}
 
 
+def is_returned_rule(rule: Mapping) -> bool:
+    """Return whether a rule has the form in which the API returns it, where an empty field matches everything.
+
+    A rule that was written by hand never needs both `address` and `label`, because they exclude each other.
+    """
+    return bool(rule.get("protocol")) and all(isinstance(rule.get(key), str) for key in ("ports", "address", "label"))
+
+
+def _request(params: dict, check_mode: bool) -> dict:
+    spec = {field: params[field] for field in ("name", "description") if params[field] is not None}
+    request = {"spec": spec, "tenant": params["tenant"] or "", "dry_run": check_mode}
+    for field in ("ingress", "egress", "allowed_addresses"):
+        if params[field] is not None:
+            entries = spec if params[f"purge_{field}"] else request.setdefault("add", {})
+            entries[field] = _entries(params, field)
+        if params[f"remove_{field}"]:
+            request.setdefault("remove", {})[field] = _entries(params, f"remove_{field}")
+    return dict(request, update_mask=list(spec))
+
+
+def _entries(params: dict, option: str) -> list:
+    if option not in RULE_LISTS:
+        return params[option]
+    return [_rule(rule, f"{option}[{index}]") for index, rule in enumerate(params[option])]
+
+
 def _rule(options: dict, field: str) -> dict:
     for key, value in options.items():
         # An empty variable must not open the VM to everything.
-        if value == "" and key != "description":
+        if value == "" and key != "description" and not is_returned_rule(options):
             raise ApiError("invalid_argument", "must not be empty: omit the option to match all", field=f"{field}.{key}")
     return {key: value for key, value in options.items() if value}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import time
 
+from ansible_collections.blixard.core.plugins.module_utils._conflicts import call_despite_conflicts
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._home_node import migrate_home
 from ansible_collections.blixard.core.plugins.module_utils._planned_vm import planned_vm, requested_changes
@@ -55,7 +56,6 @@ EXCLUDED_CONDITIONS = {
 }
 """State -> conditions that it excludes, so that waiting for them could only time out."""
 
-APPLY_ATTEMPTS = 3
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
@@ -73,7 +73,7 @@ def ensure(client, params, check_mode):
     request = _request(with_user_data(params), check_mode)
     began = time.monotonic()
     try:
-        reply = _apply(client, request)
+        reply = call_despite_conflicts(client, "VmService/ApplyVm", request)
     except ApiError as error:
         if not check_mode:
             raise
@@ -275,7 +275,11 @@ def _request(params, check_mode):
         request["data_lost"] = True
     if params["stop_timeout"] is not None:
         request["stop_timeout_seconds"] = params["stop_timeout"]
-    for option in ("clone_of", "from_snapshot", "new_name", "tenant", "new_tenant"):
+    if "labels" in mask and not params["purge_labels"]:
+        mask.remove("labels")
+        request["add_labels"] = spec.pop("labels")
+    unless_absent = () if params["state"] == "absent" else ("clone_of", "from_snapshot", "remove_labels")
+    for option in (*unless_absent, "new_name", "tenant", "new_tenant"):
         if params[option] is not None:
             request[option] = params[option]
     if params["node"] is not None and params["state"] != "absent":
@@ -317,17 +321,6 @@ def _disk(at, disk):
     if disk.get("bus"):  # Older daemons reject the field.
         spec["bus"] = disk["bus"]
     return spec
-
-
-def _apply(client, request):
-    """Call ApplyVm, and retry as a new request after a conflict with another writer."""
-    for attempt in range(1, APPLY_ATTEMPTS + 1):
-        try:
-            return client.call("VmService/ApplyVm", request)
-        except ApiError as error:
-            if error.code != "conflict" or attempt == APPLY_ATTEMPTS:
-                raise
-    raise AssertionError("unreachable: the last attempt returns or raises")
 
 
 _PLACEHOLDER_REPLY = {

@@ -15,7 +15,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
-from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, info
+from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, find
 
 CONCURRENCY_MAX = 64
 FAILURES_SHOWN = 5
@@ -30,14 +30,16 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     _check(params, selector)
     wanted = [_merge_options(params, item, selector) for item in params["vms"]]
     results = _apply_all(client, params, wanted, selector, check_mode)
+    purge_warnings: list[str] = []
     # A VM that failed may be the replacement for a VM that would be purged.
     if params["purge"] and not any(outcome["failed"] for outcome in results):
         try:
-            unlisted = _purge_options(client, params, selector)
+            unlisted, purge_warnings = _plan_purge(client, params, selector, results)
         except ApiError as error:
             raise error.with_partial(_summary(results, len(wanted), check_mode))
         results += _apply_all(client, params, unlisted, {}, check_mode)
     result = _summary(results, len(wanted), check_mode)
+    result["warnings"] += purge_warnings
     failed = [outcome for outcome in results if outcome["failed"]]
     if failed:
         lines = [f"{outcome['name']}: {outcome['msg']}" for outcome in failed[:FAILURES_SHOWN]]
@@ -71,6 +73,8 @@ def _merge_options(params: dict, item: dict, selector: dict) -> dict:
     if options["state"] != "started" and item.get("state") not in (None, defaults.get("state")):
         # The default conditions were written for another state.
         options.update(wait_for=item.get("wait_for"), wait_for_console=item.get("wait_for_console"))
+    if selector.keys() & set(options["remove_labels"] or ()):
+        raise ApiError("invalid_argument", f"{item['name']} would lose a label of the selector", field="remove_labels")
     if options["labels"] is not None:
         labels = string_map("labels", {**selector, **(defaults.get("labels") or {}), **options["labels"]})
         if not selector.items() <= labels.items():
@@ -81,12 +85,48 @@ def _merge_options(params: dict, item: dict, selector: dict) -> dict:
     return options
 
 
-def _purge_options(client: Client, params: dict, selector: dict) -> list[dict]:
-    """Return the options that delete each selected VM which the task does not list."""
-    request = {"labels": selector, "tenant": (params["defaults"] or {}).get("tenant") or ""}
-    names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"] if not vm.get("drill")}
-    names -= {item["name"] for item in params["vms"]}
-    return [_merge_options(params, {"name": name, "state": "absent"}, {}) for name in sorted(names)]
+def _plan_purge(client: Client, params: dict, selector: dict, results: list[dict]) -> tuple[list[dict], list[str]]:
+    """Return the options that delete each unlisted VM of the set, and warnings about other tenants' VMs."""
+    listed = {item["name"] for item in params["vms"]}
+    selected = client.call("VmService/ListVms", {"labels": selector})["vms"]
+    unlisted = [vm for vm in selected if vm["spec"]["name"] not in listed and not vm.get("drill")]
+    tenants = _purged_tenants(client, params, results) if unlisted else set()
+    deletions, spared = [], []
+    for vm in unlisted:
+        name, tenant = vm["spec"]["name"], vm["tenant"]
+        if tenant in tenants:
+            deletions.append(_merge_options(params, {"name": name, "tenant": tenant, "state": "absent"}, {}))
+        else:
+            spared.append(f"{name} (tenant {tenant})")
+    warning = (
+        f"purge is limited to tenant {', '.join(sorted(tenants))}, and does not delete {', '.join(spared)}. "
+        "To purge another tenant's VMs, name that tenant in defaults.tenant"
+    )
+    return deletions, [warning] if spared else []
+
+
+def _purged_tenants(client: Client, params: dict, results: list[dict]) -> set[str]:
+    defaults = params["defaults"] or {}
+    if defaults.get("tenant"):
+        return {defaults["tenant"]}
+    tenants = set()
+    for item, result in zip(params["vms"], results):
+        if item.get("tenant"):
+            tenants.add(item["tenant"])
+        elif (item.get("state") or defaults.get("state")) != "absent":
+            tenants.add(result["vm"]["tenant"] or _default_tenant(client))
+    return tenants or {_default_tenant(client)}
+
+
+def _default_tenant(client: Client) -> str:
+    """Return the tenant of the VMs that the caller creates without naming a tenant."""
+    try:
+        tenants = client.call("TokenService/WhoAmI", {})["tenants"]
+    except ApiError as error:
+        if error.code not in ("not_found", "unimplemented"):  # older daemons lack the method
+            raise
+        tenants = []
+    return tenants[0] if len(tenants) == 1 else "default"
 
 
 def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict, check_mode: bool) -> list[dict]:
@@ -142,15 +182,27 @@ def _is_cluster_unavailable(client: Client, result: dict) -> bool:
 
 def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
     try:
-        if options["state"] == "absent":
-            options = dict(options, clone_of=None, from_snapshot=None)
-        elif selector and options["labels"] is None:
-            # The API replaces all labels, and a task that sets none must not remove any.
-            found = info(client, {"name": options["name"], "node": None, "labels": None})["vms"]
-            options = dict(options, labels={**(found[0]["spec"]["labels"] if found else {}), **selector})
+        if selector and options["labels"] is None and options["state"] != "absent":
+            return _apply_with_selector(client, options, selector, check_mode)
         return ensure_vm(client, options, check_mode)
     except ApiError as error:
         return error.result()
+
+
+def _apply_with_selector(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
+    """Apply options that set no labels. An existing VM keeps its labels, and gains those of the selector."""
+    vm = find(client, options["name"])
+    if vm is None:
+        return ensure_vm(client, dict(options, labels=selector), check_mode)
+    if selector.items() <= vm["spec"]["labels"].items():
+        return ensure_vm(client, options, check_mode)
+    try:
+        return ensure_vm(client, dict(options, labels=selector, purge_labels=False), check_mode)
+    except ApiError as error:
+        if error.field != "add_labels":
+            raise
+    # Clusters before 0.17.0 can only replace all labels.
+    return ensure_vm(client, dict(options, labels={**vm["spec"]["labels"], **selector}), check_mode)
 
 
 def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
@@ -167,11 +219,16 @@ def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
         if outcome == "changed":
             outcome = ("would be " if check_mode else "") + ("changed" if at < listed else "purged")
         counts[outcome] += 1
+    purged = ", ".join(vm["name"] for vm in results[listed:] if vm["changed"] and not vm["failed"])
+    parts = [
+        f"{format_count(number, 'VM')} {outcome}" + (f" ({purged})" if outcome.endswith("purged") else "")
+        for outcome, number in counts.items()
+    ]
     return {
         "changed": any(vm_result["changed"] for vm_result in results),
         "vms": results[:listed],
         "purged": results[listed:],
         "diff": diffs,
         "warnings": warnings,
-        "msg": ", ".join(f"{format_count(number, 'VM')} {outcome}" for outcome, number in counts.items()) or "no VMs",
+        "msg": ", ".join(parts) or "no VMs",
     }

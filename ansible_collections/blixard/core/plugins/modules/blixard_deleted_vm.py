@@ -21,7 +21,8 @@ options:
   state:
     description:
       - V(undeleted) turns the deleted VM into a stopped VM. Warnings name the addresses, ports and volumes that the
-        VM does not get back. Nothing changes if no deleted VM matches and the VM exists.
+        VM does not get back. Nothing changes if the VM is already undeleted. The task fails if the VM was purged,
+        even if a new VM has its name.
       - V(purged) permanently removes the deleted VM. An existing VM with the same name is not affected.
     type: str
     choices: [undeleted, purged]

@@ -34,7 +34,7 @@ options:
     description: A description of the group.
     type: str
   ingress:
-    description: All rules for incoming connections. A VM accepts only the connections that its groups allow.
+    description: The rules for incoming connections. A VM accepts only the connections that its groups allow.
     type: list
     elements: dict
     suboptions:
@@ -68,7 +68,7 @@ options:
         type: str
         version_added: "0.14.0"
   egress:
-    description: All rules for outgoing connections. A VM may open any connection, unless one of its groups has such a rule.
+    description: The rules for outgoing connections. A VM may open any connection, unless one of its groups has such a rule.
     type: list
     elements: dict
     suboptions:
@@ -103,11 +103,90 @@ options:
         version_added: "0.14.0"
   allowed_addresses:
     description: >-
-      All IPv4 addresses and subnets that the group's VMs may use besides their assigned addresses, such as a
+      The IPv4 addresses and subnets that the group's VMs may use besides their assigned addresses, such as a
       floating address.
     type: list
     elements: str
     version_added: "0.14.0"
+  purge_ingress:
+    description: >-
+      Whether O(ingress) replaces all ingress rules. With V(false), the group keeps its other
+      ingress rules, including those that another task adds at the same time.
+    type: bool
+    default: true
+    version_added: "0.17.0"
+  purge_egress:
+    description: >-
+      Whether O(egress) replaces all egress rules. With V(false), the group keeps its other
+      egress rules, including those that another task adds at the same time.
+    type: bool
+    default: true
+    version_added: "0.17.0"
+  purge_allowed_addresses:
+    description: >-
+      Whether O(allowed_addresses) replaces all allowed addresses. With V(false), the group keeps its other
+      allowed addresses, including those that another task adds at the same time.
+    type: bool
+    default: true
+    version_added: "0.17.0"
+  remove_ingress:
+    description:
+      - Ingress rules to remove. A rule must match in all fields except its description. The group need not have it.
+    type: list
+    elements: dict
+    version_added: "0.17.0"
+    suboptions:
+      protocol:
+        description: See O(ingress[].protocol).
+        type: str
+        default: any
+      ports:
+        description: See O(ingress[].ports).
+        type: str
+      address:
+        description: See O(ingress[].address).
+        type: str
+      label:
+        description: See O(ingress[].label).
+        type: str
+      group:
+        description: See O(ingress[].group).
+        type: str
+      description:
+        description: Ignored.
+        type: str
+  remove_egress:
+    description:
+      - Egress rules to remove. A rule must match in all fields except its description. The group need not have it.
+      - Removing the last egress rule fails, because that allows all outgoing connections. Use O(egress=[]) instead.
+    type: list
+    elements: dict
+    version_added: "0.17.0"
+    suboptions:
+      protocol:
+        description: See O(egress[].protocol).
+        type: str
+        default: any
+      ports:
+        description: See O(egress[].ports).
+        type: str
+      address:
+        description: See O(egress[].address).
+        type: str
+      label:
+        description: See O(egress[].label).
+        type: str
+      group:
+        description: See O(egress[].group).
+        type: str
+      description:
+        description: Ignored.
+        type: str
+  remove_allowed_addresses:
+    description: Allowed addresses to remove. The group need not have them.
+    type: list
+    elements: str
+    version_added: "0.17.0"
 attributes:
   check_mode:
     support: full
@@ -140,6 +219,15 @@ EXAMPLES = r"""
     ingress:
       - {protocol: vrrp, group: lb, description: keepalived}
       - {protocol: tcp, ports: https}
+
+- name: Open one port and close another, without changing the other rules
+  blixard.core.blixard_security_group:
+    name: db
+    purge_ingress: false
+    ingress:
+      - {protocol: tcp, ports: "9100"}
+    remove_ingress:
+      - {protocol: tcp, ports: "22", address: 10.0.0.0/24}
 
 - name: Remove a security group
   blixard.core.blixard_security_group:

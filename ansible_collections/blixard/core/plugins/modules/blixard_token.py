@@ -35,7 +35,8 @@ options:
     choices: [admin, operator, viewer, auditor, metrics]
   tenants:
     description:
-      - Tenants that the token can access. An empty list means all tenants. By default, a new token
+      - Tenants that the token can access. An empty list means all tenants of the caller, and causes a
+        warning, because a filter without a match also produces it. By default, a new token
         gets the caller's tenants and an existing token keeps its tenants.
       - With O(state=absent), the task fails unless the token is restricted to at least one of these tenants.
     type: list

@@ -65,8 +65,10 @@ options:
         default: user
       mac:
         description:
-          - MAC address, with colons or hyphens. It must be unique in the cluster. By default, the
-            interface at this position keeps its address, and a new interface gets a random address.
+          - MAC address, with colons or hyphens. It must be unique in the cluster. By default, an
+            existing interface keeps its address, and a new interface gets a generated address.
+          - An interface is recognized by its network, and otherwise by its position. To remove one of
+            several interfaces on the same network, give the MAC or IP address of those that stay.
         type: str
       address:
         description:
@@ -98,9 +100,21 @@ options:
             default: 127.0.0.1
   labels:
     description: >-
-      The complete set of labels. Labels that are not listed are removed. Numbers are converted to
-      strings.
+      The VM's labels. Labels that are not listed are removed, unless O(purge_labels=false).
+      Numbers are converted to strings.
     type: dict
+  purge_labels:
+    description:
+      - Whether O(labels) replaces all labels. With V(false), the VM keeps its other labels, including
+        those that another task adds at the same time.
+    type: bool
+    default: true
+    version_added: "0.17.0"
+  remove_labels:
+    description: The keys of labels to remove. The VM need not have them.
+    type: list
+    elements: str
+    version_added: "0.17.0"
   user:
     description:
       - Name for the image's default user, which gets O(ssh_keys) and O(password). If omitted, the
@@ -156,6 +170,7 @@ options:
           - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
             exist yet. An existing volume grows to this size.
         type: str
+        aliases: [size_mib]
       bus:
         description:
           - Bus of this volume. If omitted, the volume is on the bus of the root disk. Changes take
@@ -218,6 +233,7 @@ options:
           interval (RPO).
         type: str
         default: 1m
+        aliases: [every_seconds]
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -292,7 +308,7 @@ options:
         copies are created.
       - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor
         snapshots.
-      - This option is ignored if O(name) exists.
+      - This option is ignored if O(name) exists, and with O(state=absent).
     type: str
     version_added: "0.2.0"
   from_snapshot:
@@ -459,6 +475,13 @@ EXAMPLES = r"""
   blixard.core.blixard_vm:
     name: web3
     protect: {copies: 1, every: 1m}
+
+- name: Add one label and remove another
+  blixard.core.blixard_vm:
+    name: web3
+    labels: {owner: shop}
+    purge_labels: false
+    remove_labels: [trial]
 
 - name: Rename the VM
   blixard.core.blixard_vm:

@@ -35,8 +35,10 @@ options:
       - Delete the VMs that have all labels of O(selector) and are not in O(vms), with their root
         disks. An empty O(vms) deletes the whole set.
       - Purging happens last, and only if no listed VM has failed.
-      - O(defaults.tenant) limits purging to one tenant. O(defaults.force) and
-        O(defaults.stop_timeout) apply.
+      - Purging is limited to O(defaults.tenant), or else to the tenants of the listed VMs. Without
+        either, it is limited to the token's only tenant, or to V(default). A warning names the
+        selected VMs of other tenants, which are not deleted.
+      - O(defaults.force) and O(defaults.stop_timeout) apply.
     type: bool
     default: false
   concurrency:
@@ -143,7 +145,7 @@ msg:
   description: A short summary.
   type: str
   returned: always
-  sample: 2 VMs changed, 1 VM purged
+  sample: 2 VMs changed, 1 VM purged (web3)
 error:
   description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict

@@ -19,8 +19,9 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._http import parse_endpoints
 from ansible_collections.blixard.core.plugins.module_utils._redaction import without_secrets
 from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
+from ansible_collections.blixard.core.plugins.plugin_utils._deletions import may_delete_data
 from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
-from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import check_missing_values
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import check_connection, check_missing_values
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
 from ansible_collections.blixard.core.plugins.plugin_utils._normalization import normalize_options
 from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import coerce_strings
@@ -108,6 +109,7 @@ class ApiAction(ActionBase):
         if refusal:
             return {"failed": True, "msg": refusal}
         try:
+            warnings += self._check_connection(params)
             if not self._runs_on_controller(params):
                 result.update(self._run_module(args, params, task_vars))
                 return _add_warnings(result, warnings)
@@ -132,12 +134,34 @@ class ApiAction(ActionBase):
         A module would find these variables in its own environment, but this process has the controller's environment.
         """
         args = dict(args)
-        environment = {}
-        self._compute_environment_string(environment)
+        environment = self._task_environment()
         for option, variable in CONNECTION_ENV.items():
             if args.get(option) is None and environment.get(variable):
                 args[option] = environment[variable]
         return args
+
+    def _task_environment(self):
+        environment = {}
+        self._compute_environment_string(environment)
+        return environment
+
+    def _check_connection(self, params):
+        """Return warnings about connection options without a value.
+
+        :raises ApiError: if the task would delete data through an environment variable instead.
+        """
+        environment = self._task_environment()
+
+        def falls_back(option):
+            variable = CONNECTION_ENV[option]
+            if environment.get(variable):
+                return True
+            if self._runs_on_controller(params):
+                return bool(params[option] and os.environ.get(variable))
+            # The module reads the environment of the target, which the task's environment overrides.
+            return variable not in environment and not self._low_level_execute_command(f'test -n "${variable}"')["rc"]
+
+        return check_connection(self._task.args, environment, falls_back, may_delete_data(self.SPEC, params))
 
     def _transport_error(self, params):
         if params["transport"] == "controller" and self._task.async_val:

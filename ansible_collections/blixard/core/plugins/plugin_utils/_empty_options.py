@@ -16,7 +16,7 @@ _OFFSITE_NODE = OFFSITE_COPY["argument_spec"]["node"]
 """The only `node` option for which an empty string is a value, which selects any node."""
 _SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
-_RULE_LISTS = ("ingress", "egress")
+_RULE_LISTS = ("ingress", "egress", "remove_ingress", "remove_egress")
 """The suboptions of these options stay as given. Dropping an empty value would make a rule allow more."""
 
 

@@ -10,11 +10,13 @@ an intended omission from a variable that has no value.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._security_groups import RULE_LISTS, is_returned_rule
+from ansible_collections.blixard.core.plugins.plugin_utils._deletions import is_deletion, state_of
 
 
 class Widening(NamedTuple):
@@ -50,6 +52,9 @@ _VM = {
     **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
     **_warn("a new VM has no placement rules", "placement"),
     **_below("placement", _warn("the VM has no such rule", "apart", "together", "node_labels")),
+    **_warn("the interface is on the network user, which allows outgoing connections", "nics.network"),
+    **_warn("the VM keeps only one replica", "protect.copies"),
+    **_refuse("the labels that the task does not list are removed", "purge_labels"),
     **_warn("the guest may write to the volume", "disks.read_only"),
     **_warn("a new VM can be deleted", "deletion_protection"),
 }
@@ -60,6 +65,7 @@ _RULE = {
     **_refuse("the rule is not restricted to the VMs with a label", "label"),
     **_refuse("the rule is not restricted to the VMs in a group", "group"),
 }
+_REMOVED_RULE = _refuse("another rule is removed", *_RULE)
 
 WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "AUDIT_INFO": _filters("since", "until", "vm", "who", "tenant", "method", "result"),
@@ -123,6 +129,10 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new group allows all outgoing connections", "egress"),
         **_below("ingress", _RULE),
         **_below("egress", _RULE),
+        **_refuse("unlisted entries are removed", "purge_ingress", "purge_egress", "purge_allowed_addresses"),
+        **_warn("no entry is removed", "remove_ingress", "remove_egress", "remove_allowed_addresses"),
+        **_below("remove_ingress", _REMOVED_RULE),
+        **_below("remove_egress", _REMOVED_RULE),
     },
     "SECURITY_GROUP_INFO": _filters("name", "tenant"),
     "SUPPORT": _OVERWRITES,
@@ -146,7 +156,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),
     },
     "VMS": {
-        **_warn("the VMs get no common tenant or security groups, and purge covers all tenants", "defaults"),
+        **_warn("the VMs get no common tenant or security groups", "defaults"),
         **_below("defaults", _VM),
         **_below("vms", _VM),
     },
@@ -155,19 +165,22 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
 }
 """Name of an argument spec -> path of an option -> what happens without the option."""
 
-_DELETION_FILTERS = ("tenant", "tenants")
-_RULE_LISTS = ("ingress", "egress")
+_ABSENT_SCOPE = ("tenant", "tenants", "name")
+"""The widening options that have an effect with the state absent."""
+_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "old_disk")
+"""The widening options that determine what a deletion destroys."""
+_REMEDY = "Set a value, or use omit if this is intended"
 
 
 def check_missing_values(spec: Mapping, args: Mapping) -> list[str]:
     """Return a warning for each widening option that is null or empty. `spec` is a constant of `_argspec`.
 
-    An empty string is documented as a way to omit an option, so this function does not refuse it.
+    An empty string is documented as a way to omit an option, so it is refused only if more could be deleted.
 
-    :raises ApiError: if null would grant access, or if a security group rule has no fields.
+    :raises ApiError: if null would grant access, a deletion depends on a missing value, or a rule has no fields.
     """
     table = next((table for name, table in WIDENING_OPTIONS.items() if getattr(_argspec, name) is spec), {})
-    return list(_check(table, _with_defaults(args), "", ""))
+    return list(_check(table, _with_defaults(args), is_deletion(spec, args)))
 
 
 def filter_warnings(options: Mapping, filters: Iterable[str]) -> list[str]:
@@ -176,23 +189,51 @@ def filter_warnings(options: Mapping, filters: Iterable[str]) -> list[str]:
     return [f"blixard: {name} has no value, so the result is not filtered by this option" for name in missing]
 
 
-def _check(table: Mapping[str, Widening], args: Mapping, parent_path: str, parent_field: str) -> Iterator[str]:
-    is_deletion = args.get("state") == "absent"
+def check_connection(args: Mapping, environment: Mapping, falls_back: Callable[[str], bool], deletes: bool) -> list[str]:
+    """Return a warning for each connection option without a value that selects another cluster or identity.
+
+    :param environment: the task's `environment`, whose variables stand in for omitted options.
+    :param falls_back: returns whether an option gets its value from an environment variable.
+    :raises ApiError: if the task would delete data through such a value.
+    """
+    warnings = []
+    for option, variable in _argspec.CONNECTION_ENV.items():
+        source, key = (args, option) if option in args else (environment, variable)
+        if option == "caller" or key not in source or not _is_missing(source[key]):
+            continue
+        field = option if source is args else f"environment.{variable}"
+        if falls_back(option):
+            if deletes and option != "ca_file":
+                message = f"has no value, and a task that deletes data does not fall back to {variable}. {_REMEDY}"
+                raise ApiError("invalid_argument", message, field=field)
+            warnings.append(f"{field}: has no value, so the task uses {variable} from the environment. {_REMEDY}")
+        elif option == "endpoint":
+            warnings.append(f"{field}: has no value, so the task uses {_argspec.DEFAULT_ENDPOINT}. {_REMEDY}")
+    return warnings
+
+
+def _check(
+    table: Mapping[str, Widening], args: Mapping, deletes: bool, parent_path: str = "", parent_field: str = ""
+) -> Iterator[str]:
+    is_absent = state_of(args) == "absent"
     for name, value in args.items():
         path, field = f"{parent_path}{name}", f"{parent_field}{name}"
-        if is_deletion and name not in _DELETION_FILTERS:
+        limits_deletion = deletes and (name in _DELETION_SCOPE or parent_path == "keep.")
+        if is_absent and name not in _ABSENT_SCOPE:
             continue
-        if path in table and _is_missing(value):
-            effect, is_refused = _TENANT["tenant"] if is_deletion else table[path]
-            message = f"has no value. Without this option, {effect}. Set a value, or use omit if this is intended"
-            if is_refused and value is None:
+        if path in table and (_is_missing(value) or (name == "tenants" and value == [])):
+            effect, is_refused = _TENANT["tenant"] if is_absent and name != "name" else table[path]
+            message = f"has no value. Without this option, {effect}. {_REMEDY}"
+            if limits_deletion or name.startswith("purge_") or (is_refused and value is None):
                 raise ApiError("invalid_argument", message, field=field)
             yield f"{field}: {message}"
         for child_field, child in _children(field, value):
-            if path in _RULE_LISTS and set(child) <= {"description"}:
+            if path in RULE_LISTS and set(child) <= {"description"}:
                 message = "an empty rule would allow everything. Write protocol: any if this is intended"
                 raise ApiError("invalid_argument", message, field=child_field)
-            yield from _check(table, child, f"{path}.", f"{child_field}.")
+            if path in RULE_LISTS and is_returned_rule(child):
+                child = {key: item for key, item in child.items() if item != ""}
+            yield from _check(table, child, deletes, f"{path}.", f"{child_field}.")
 
 
 def _children(field: str, value: Any) -> list[tuple[str, Mapping]]:
@@ -209,6 +250,9 @@ def _with_defaults(args: Mapping) -> Mapping:
     usable = {name: value for name, value in defaults.items() if not _is_missing(value)}
 
     def inherit(vm: Mapping) -> dict:
+        if state_of(defaults) == "absent" and "state" in vm and _is_missing(vm["state"]):
+            message = f"has no value for {vm.get('name')}, which the default state would delete. {_REMEDY}"
+            raise ApiError("invalid_argument", message, field="vms.state")
         return {**vm, **{name: value for name, value in usable.items() if _is_missing(vm.get(name))}}
 
     return dict(args, vms=[inherit(vm) if isinstance(vm, Mapping) else vm for vm in vms])

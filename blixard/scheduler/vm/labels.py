@@ -1,0 +1,37 @@
+"""Adds and removes single labels, and warns about labels that a copy of a VM inherits. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from blixard.model.syntax.validate import SPEC
+from blixard.model.vm_backup import relabelled
+from blixard.scheduler.vm.update import DesiredVm
+
+
+def with_edited_labels(desired: DesiredVm, current: Mapping[str, str]) -> DesiredVm:
+    """Return the request with the complete labels that result from its additions and removals.
+
+    :raises BlixardError: INVALID_ARGUMENT if the VM would have too many labels.
+    """
+    if not (desired.add_labels or desired.remove_labels):
+        return desired
+    base = desired.spec.labels if "labels" in desired.given else current
+    labels = relabelled(base, desired.add_labels, desired.remove_labels)
+    SPEC["labels"].check(labels, "add_labels")
+    spec = replace(desired.spec, labels=labels)
+    return replace(desired, spec=spec, given=desired.given | {"labels"})
+
+
+def inherited_label_warnings(name: str, origin: str, labels: Mapping[str, str]) -> tuple[str, ...]:
+    """Warn that everything which selects the VM `origin` by its labels also selects VM `name`."""
+    if not labels:
+        return ()
+    pairs = ", ".join(sorted(map("=".join, labels.items())))
+    return (
+        f"VM {name} keeps the labels {pairs} of {origin}: schedules, inventory groups and "
+        "blixard_vms tasks that select by these labels will include the VM, and a task with purge "
+        f"will delete it. To avoid that, run 'blixard vm update {name} --remove-label KEY'",
+    )

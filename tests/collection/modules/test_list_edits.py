@@ -1,0 +1,108 @@
+"""A task changes single labels, rules and interfaces, and leaves the others unchanged."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from ansible_collections.blixard.core.plugins.module_utils._argspec import SECURITY_GROUP
+from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
+    check_missing_values,
+)
+from tests.collection.modules.conftest import SMALL, Task, names
+
+WRITERS = 12
+
+
+def tcp(ports: object, **fields: str) -> list[dict[str, str]]:
+    return [{"protocol": "tcp", "ports": str(ports), **fields}]
+
+
+def change(task: Task, **options: Any) -> dict[str, Any]:
+    """Run a task that check mode must predict, and that must be idempotent."""
+    planned, done, again = (task(check=check, **options) for check in (True, False, False))
+    assert (planned["changed"], done["changed"], again["changed"]) == (True, True, False)
+    assert planned["diff"]["after"] == done["diff"]["after"]
+    return done
+
+
+def test_single_labels_are_added_and_removed(task: Task) -> None:
+    vm = partial(task, "vm", name="db")
+    change(vm, labels={"env": "prod", "trial": "1"}, purge_labels=False, **SMALL)
+    edited = change(vm, labels={"owner": "dba"}, purge_labels=False, remove_labels=["trial"])
+    assert edited["vm"]["spec"]["labels"] == {"env": "prod", "owner": "dba"}
+    assert not vm(labels={}, purge_labels=False)["changed"]
+    assert "both set and removed" in vm(fails=True, labels={"a": "1"}, remove_labels=["a"])["msg"]
+    assert vm(fails=True, remove_labels=["*"])["msg"].startswith("remove_labels: ")
+    assert change(vm, labels={"a": "1"})["vm"]["spec"]["labels"] == {"a": "1"}
+
+
+def test_a_clone_warns_about_the_labels_that_it_inherits(task: Task) -> None:
+    task("vm", name="db", labels={"set": "db", "template": "1"}, **SMALL)
+    clone = partial(task, "vm", name="copy", clone_of="db")
+    created = clone(labels={"a": "1"}, purge_labels=False, remove_labels=["template"])
+    assert created["vm"]["spec"]["labels"] == {"set": "db", "a": "1"}
+    assert "keeps the labels set=db of db" in created["warnings"][0]
+    clone(state="absent")
+    assert names(task) == ["db"]
+    assert "warnings" not in clone(labels={"set": "db"})
+
+
+def test_single_rules_are_added_and_removed(task: Task) -> None:
+    group = partial(task, "security_group", name="edited")
+    group(ingress=tcp("22,443", description="old"), egress=tcp(53), allowed_addresses=["10.0.0.1"])
+    spec = change(
+        group,
+        ingress=tcp("https,9100"),
+        purge_ingress=False,
+        remove_ingress=tcp("ssh"),
+        allowed_addresses=["10.0.0.2"],
+        purge_allowed_addresses=False,
+    )["group"]["spec"]
+    rules = [(rule["ports"], rule.get("description", "")) for rule in spec["ingress"]]
+    assert (rules, len(spec["egress"])) == ([("443", "old"), ("9100", "")], 1)
+    spec = change(group, remove_allowed_addresses=["10.0.0.1"])["group"]["spec"]
+    assert spec["allowed_addresses"] == ["10.0.0.2/32"]
+    described = change(group, ingress=tcp(443, description="new"), purge_ingress=False)
+    assert [rule.get("description") for rule in described["group"]["spec"]["ingress"]] == [
+        "new",
+        None,
+    ]
+    assert "remove_egress: without its last" in group(fails=True, remove_egress=tcp(53))["msg"]
+    group(state="absent")
+
+
+def test_concurrent_additions_all_survive(task: Task) -> None:
+    def add(number: int) -> None:
+        own = partial(task, caller=f"writer {number}")  # Each caller has its own connection.
+        own("security_group", name="common", ingress=tcp(number + 1), purge_ingress=False)
+        own("vm", name="db", labels={f"k{number}": "1"}, purge_labels=False)
+
+    task("vm", name="db", **SMALL)
+    with ThreadPoolExecutor(WRITERS) as pool:
+        list(pool.map(add, range(WRITERS)))
+    assert len(task("vm", name="db")["vm"]["spec"]["labels"]) == WRITERS
+    assert len(task("security_group", name="common")["group"]["spec"]["ingress"]) == WRITERS
+    task("security_group", name="common", state="absent")
+
+
+def test_an_interface_keeps_its_addresses(task: Task) -> None:
+    vm = partial(task, "vm", name="db")
+    before = vm(nics=[{"network": "user"}, {"network": "nat"}], state="started", **SMALL)["vm"]
+    assert change(vm, nics=[{"network": "nat"}])["vm"]["spec"]["nics"] == before["spec"]["nics"][1:]
+
+
+def test_results_of_info_modules_are_valid_input(task: Task) -> None:
+    task("security_group", name="read", ingress=[*tcp(22), {"group": "read"}, {"protocol": "any"}])
+    spec = task("security_group_info", name="read")["groups"][0]["spec"]
+    assert check_missing_values(SECURITY_GROUP, spec) == []
+    assert not task("security_group", **spec)["changed"]
+    task("security_group", name="read", state="absent")
+
+    task("vm", name="db", disks=[{"volume": "read", "size": 4}], nics=[{"network": "nat"}], **SMALL)
+    spec = task("vm_info", name="db")["vms"][0]["spec"]
+    nested = {option: spec[option] for option in ("disks", "nics", "protect", "placement")}
+    assert not task("vm", name="db", **nested)["changed"]
+    task("vm", name="db", state="absent")
+    task("volume", name="read", state="absent")
