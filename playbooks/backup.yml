@@ -20,6 +20,20 @@
     group/blixard.core.all:
       caller: "{{ blixard_job | default(omit) }}"
   tasks:
+    # Otherwise a scheduled job with a mistyped label would succeed, and never take a backup.
+    - name: Check the labels
+      when: chosen_labels is truthy
+      block:
+        - name: List the VMs with the labels
+          blixard.core.blixard_vm_info:
+            labels: "{{ chosen_labels }}"
+          register: labelled
+
+        - name: Fail if no VM has the labels
+          ansible.builtin.fail:
+            msg: "No VM has the labels {{ chosen_labels }}, so nothing was backed up. Correct backup_labels."
+          when: labelled.vms | length == 0
+
     - name: Take the backups
       blixard.core.blixard_backup:
         name: "{{ chosen_vm or omit }}"

@@ -22,5 +22,5 @@
     - name: Fail if a VM would stay down
       ansible.builtin.assert:
         that: result.survives
-        fail_msg: "{{ result.msg }}"
-        success_msg: "{{ result.msg }}"
+        fail_msg: "{{ result.msg.splitlines() }}"
+        success_msg: "{{ result.msg.splitlines() }}"

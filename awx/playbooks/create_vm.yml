@@ -4,24 +4,60 @@
 - name: Create a VM
   hosts: localhost
   gather_facts: false
+  vars:
+    chosen_name: "{{ lookup('blixard.core.answer', 'vm_name') }}"
+    ssh_keys: "{{ lookup('blixard.core.answer', 'vm_ssh_keys').splitlines() | map('trim') | select }}"
+    network: "{{ lookup('blixard.core.answer', 'vm_network') }}"
+    cloud_config: |
+      #cloud-config
+      ssh_authorized_keys: {{ ssh_keys | to_json }}
+    current_networks: "{{ existing.vms | map(attribute='spec.nics') | flatten | map(attribute='network') }}"
+    sets_network: "{{ network | length > 0 and network not in current_networks }}"
   tasks:
-    - name: Create and start the VM
-      vars:
-        ssh_keys: "{{ lookup('blixard.core.answer', 'vm_ssh_keys').splitlines() | map('trim') | select }}"
-        network: "{{ lookup('blixard.core.answer', 'vm_network') }}"
-        cloud_config: |
-          #cloud-config
-          ssh_authorized_keys: {{ ssh_keys | to_json }}
-      # An empty option leaves that setting of an existing VM unchanged.
+    - name: Check whether the VM exists
+      blixard.core.blixard_vm_info:
+        name: "{{ chosen_name }}"
+        caller: "{{ blixard_job }}"
+      register: existing
+
+    - name: Refuse to guess which interface to change
+      ansible.builtin.fail:
+        msg: >-
+          VM {{ chosen_name }} exists, with interfaces on {{ current_networks | join(', ') }}. Nothing was changed.
+          Leave the network empty, and edit the interfaces in the web UI or with blixard_vm.
+      when: sets_network and current_networks | length > 1
+
+    # The API never returns user-data, so the keys cannot be merged into it.
+    - name: Protect the user-data of an existing VM
+      when: ssh_keys | length > 0 and existing.vms | selectattr('user_data_sha256') | length > 0
+      block:
+        - name: Compare the user-data with the SSH keys
+          blixard.core.blixard_vm:
+            name: "{{ chosen_name }}"
+            user_data: "{{ cloud_config }}"
+            caller: "{{ blixard_job }}"
+          check_mode: true
+          diff: false
+          register: comparison
+
+        - name: Refuse to replace other user-data
+          ansible.builtin.fail:
+            msg: >-
+              VM {{ chosen_name }} exists, and the SSH keys would replace all of its user-data. Nothing was changed.
+              Leave the keys empty, and add them in the guest.
+          when: comparison is changed
+
+    - name: Create or change the VM
+      # An omitted option leaves that setting of an existing VM unchanged.
       blixard.core.blixard_vm:
-        name: "{{ lookup('blixard.core.answer', 'vm_name') }}"
-        state: started
-        image: "{{ lookup('blixard.core.answer', 'vm_image') }}"
+        name: "{{ chosen_name }}"
+        state: "{{ 'present' if existing.vms | rejectattr('power', 'eq', 'running') | list else 'started' }}"
+        image: "{{ lookup('blixard.core.answer', 'vm_image') or omit }}"
         vcpus: "{{ omit if vm_vcpus | default('') in ['', none] else vm_vcpus }}"
-        memory: "{{ lookup('blixard.core.answer', 'vm_memory') }}"
-        disk: "{{ lookup('blixard.core.answer', 'vm_disk') }}"
-        nics: "{{ [{'network': network}] if network else omit }}"
-        node: "{{ lookup('blixard.core.answer', 'vm_node') }}"
+        memory: "{{ lookup('blixard.core.answer', 'vm_memory') or omit }}"
+        disk: "{{ lookup('blixard.core.answer', 'vm_disk') or omit }}"
+        nics: "{{ [{'network': network}] if sets_network else omit }}"
+        node: "{{ lookup('blixard.core.answer', 'vm_node') or omit }}"
         user_data: "{{ cloud_config if ssh_keys else omit }}"
         caller: "{{ blixard_job }}"
       register: result

@@ -21,6 +21,7 @@
           blixard_operation: "{{ result.operation }}"
         aggregate: false
 
+    # AWX shows a list line by line, but escapes the line breaks in a string.
     - name: Show the result
       ansible.builtin.debug:
-        msg: "{{ result.msg }}"
+        msg: "{{ result.msg.splitlines() }}"

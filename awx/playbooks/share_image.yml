@@ -13,8 +13,8 @@
       blixard.core.blixard_image:
         name: "{{ chosen_name }}"
         version: "{{ chosen_version }}"
-        url: "{{ lookup('blixard.core.answer', 'image_url') }}"
-        sha256: "{{ lookup('blixard.core.answer', 'image_sha256') }}"
+        url: "{{ lookup('blixard.core.answer', 'image_url') or omit }}"
+        sha256: "{{ lookup('blixard.core.answer', 'image_sha256') or omit }}"
         prefetched: "{{ chosen_nodes | split(',') | map('trim') | select }}"
         caller: "{{ blixard_job }}"
       register: result

@@ -26,7 +26,9 @@
         identifier: approve
         approval_node:
           name: "{{ awx_prefix }}: Approve the plan"
-          description: The previous job lists the hosts that would reboot and the VMs that would migrate
+          description: >-
+            The artifact blixard_rolling_plan of the previous job lists the hosts that would reboot
+            and the VMs that would migrate
           timeout: "{{ awx_approval_timeout | int }}"
       register: awx_approval_step
 

@@ -6,7 +6,8 @@ awx_surveys:
   create_vm:
     - variable: vm_name
       question_name: Name
-      question_description: If a VM of this name exists, only the settings that you enter are changed.
+      question_description: >-
+        If a VM of this name exists, only the settings that you enter are changed. A stopped VM stays stopped.
       type: text
       required: true
       default: ""
@@ -30,7 +31,8 @@ awx_surveys:
       max: 255
     - variable: vm_memory
       question_name: Memory
-      question_description: With a unit, such as 512MiB or 4GiB. If empty, a new VM gets the cluster's default.
+      question_description: >-
+        Such as 4GiB. A number without a unit means MiB. If empty, a new VM gets the cluster's default.
       type: text
       required: false
       default: ""
@@ -38,7 +40,8 @@ awx_surveys:
       max: 255
     - variable: vm_disk
       question_name: Disk
-      question_description: Such as 20GiB. If empty, a new VM gets the size of the image.
+      question_description: >-
+        Such as 20GiB. A number without a unit means MiB. If empty, a new VM gets the size of the image.
       type: text
       required: false
       default: ""
@@ -46,7 +49,9 @@ awx_surveys:
       max: 255
     - variable: vm_network
       question_name: Network
-      question_description: If empty, a new VM gets the default network.
+      question_description: >-
+        If empty, a new VM gets the default network. The only interface of an existing VM moves to this network.
+        The interfaces of a VM that has several are never changed.
       type: text
       required: false
       default: ""
@@ -54,7 +59,7 @@ awx_surveys:
       max: 255
     - variable: vm_node
       question_name: Node
-      question_description: If empty, the cluster chooses a node for a new VM.
+      question_description: If empty, the cluster chooses a node for a new VM. An existing VM migrates to this node.
       type: text
       required: false
       default: ""
@@ -62,7 +67,8 @@ awx_surveys:
       max: 255
     - variable: vm_ssh_keys
       question_name: SSH public keys
-      question_description: One per line, for the image's default user.
+      question_description: >-
+        One per line, for the image's default user. The job fails if the VM exists with other user-data.
       type: textarea
       required: false
       default: ""
@@ -126,7 +132,8 @@ awx_surveys:
       max: 63
     - variable: backup_labels
       question_name: Labels
-      question_description: Back up the VMs that have these labels, such as tier=db,stage=prod.
+      question_description: >-
+        Back up the VMs that have these labels, such as tier=db,stage=prod. The job fails if no VM has them.
       type: text
       required: false
       default: ""
@@ -142,7 +149,9 @@ awx_surveys:
       max: 63
     - variable: backup_max_age
       question_name: Maximum backup age
-      question_description: Skip VMs that have a backup at most this old. Enter 0 to back up every VM.
+      question_description: >-
+        Skip VMs that have a backup at most this old, such as 24h. A number without a unit means seconds.
+        Enter 0 to back up every VM.
       type: text
       required: false
       default: 1h
@@ -167,7 +176,7 @@ awx_surveys:
       max: 63
     - variable: restore_backup
       question_name: Backup
-      question_description: ID of the backup. Leave empty for the newest backup.
+      question_description: ID of the backup. Leave empty for the newest good backup.
       type: text
       required: false
       default: ""
@@ -183,7 +192,7 @@ awx_surveys:
       max: 63
     - variable: restore_new_name
       question_name: New name
-      question_description: Leave empty to keep the original name.
+      question_description: Leave empty to keep the original name. With Replace, the VM of this name is overwritten.
       type: text
       required: false
       default: ""
@@ -192,11 +201,21 @@ awx_surveys:
     - variable: restore_replace
       question_name: Replace
       question_description: >-
-        Restore in place. The existing VM is stopped and loses all data written since the backup.
+        Overwrite the VM that has the new name, even if it is unrelated to the backup. Without a new name,
+        overwrite the original VM. The overwritten VM is stopped, and loses its current disks and settings.
       type: multiplechoice
       required: false
       default: "no"
       choices: ["no", "yes"]
+    - variable: restore_drop_labels
+      question_name: Labels to drop
+      question_description: >-
+        Keys separated by commas, or * for all. Schedules and playbooks also select a copy that keeps the labels.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 2048
     - variable: restore_keep_identity
       question_name: Keep the identity
       question_description: Restore a deleted VM with its original UUID and addresses.

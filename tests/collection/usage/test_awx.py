@@ -289,6 +289,8 @@ async def test_the_rolling_migration_is_planned_then_run(
     hosts.need_reboot(["node2"])
     plan = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration", check=True)
     assert "node2 would be drained" in plan.output
+    lines = plan.stats["artifact_data"]["blixard_rolling_plan"]
+    assert "node1: nothing to do" in lines and '"node1: nothing to do",' in plan.output
     assert hosts.reboots == []
 
     done = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration")

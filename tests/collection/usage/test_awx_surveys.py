@@ -30,13 +30,15 @@ Job = Callable[..., str]
 def job(daemon: DaemonProcess, play: Play, tmp_path: Path) -> Job:
     """Runs a playbook of awx/ with the answers and the defaults of its survey."""
 
-    def run(playbook: str, *arguments: str, **answers: object) -> str:
+    def run(playbook: str, *arguments: str, fails: bool = False, **answers: object) -> str:
         file = tmp_path / "extravars"
         file.write_text(extra_vars(answered({"spec": SURVEYS[playbook]}, answers)))
         book = ROOT / f"awx/playbooks/{playbook}.yml"
         done = play(book, "-e", f"@{file}", *arguments, BLIXARD_ENDPOINT=daemon.endpoint)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        output = done.stdout + done.stderr
+        assert bool(done.returncode) == fails, output
+        assert "has no value" not in output, "an empty answer must be omitted"
+        return output
 
     return run
 
@@ -124,3 +126,30 @@ def test_backup_restore_and_node_jobs_keep_their_answers(job: Job, task: Task) -
         job("drain_node", node_name="n1", node_reason=reason, blixard_unmovable="leave")
         assert task("node", name="n1", state="cordoned")["node"]["reason"] == reason
         job("activate_node", node_name="n1")
+
+
+@pytest.mark.long
+def test_an_existing_vm_keeps_its_interfaces_user_data_and_power(job: Job, task: Task) -> None:
+    nics, user_data = [{"network": "user"}] * 2, "#cloud-config\npackages: [git]\n"
+    revision = task("vm", name="db", nics=nics, user_data=user_data, **SMALL)["vm"]["revision"]
+    job("create_vm", vm_name="db", vm_network="user")
+    assert "edit the interfaces" in job("create_vm", vm_name="db", vm_network="nat", fails=True)
+    key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI" + "A" * 43
+    assert "would replace all" in job("create_vm", vm_name="db", vm_ssh_keys=key, fails=True)
+    assert task("vm_info", name="db")["vms"][0]["revision"] == revision
+    answers = {"vm_name": "new", "vm_image": "tiny:1", "vm_network": "user", "vm_ssh_keys": key}
+    assert "changed=1" in job("create_vm", **answers)
+    assert "changed=0" in job("create_vm", **answers)
+
+
+@pytest.mark.long
+def test_backup_and_restore_jobs_say_what_they_select(job: Job, task: Task) -> None:
+    task("vm", name="db", labels={"tier": "db", "env": "prod", "os": "linux"}, **SMALL)
+    task("backup", state="initialized")
+    assert "No VM has the labels tier=bd" in job("backup", backup_labels="tier=bd", fails=True)
+    job("backup", backup_labels="tier=db,env=prod")
+    copy = {"restore_vm": "db", "restore_new_name": "web", "restore_start": "no"}
+    job("restore", **copy, restore_drop_labels="tier, env")
+    assert task("vm_info", name="web")["vms"][0]["spec"]["labels"] == {"os": "linux"}
+    output = job("restore", "--check", **copy, restore_replace="yes")
+    assert "of db overwrites the disks and settings of VM web" in output

@@ -23,6 +23,7 @@
     chosen_store: "{{ lookup('blixard.core.answer', 'restore_store') }}"
     chosen_node: "{{ lookup('blixard.core.answer', 'restore_node') }}"
     chosen_new_name: "{{ lookup('blixard.core.answer', 'restore_new_name') }}"
+    chosen_drops: "{{ lookup('blixard.core.answer', 'restore_drop_labels') }}"
     restored_name: "{{ chosen_new_name or chosen_vm }}"
   module_defaults:
     group/blixard.core.all:
@@ -65,6 +66,11 @@
             msg: "{{ restored_name }} has snapshots, which would be lost with its disks. Delete them first."
           when: there.vms[0].snapshots | length > 0
 
+        - name: Show which VM is overwritten
+          ansible.builtin.debug:
+            msg: >-
+              Backup {{ restored_id }} of {{ chosen_vm }} overwrites the disks and settings of VM {{ restored_name }}
+
         - name: Verify the backup while the VM still runs
           blixard.core.blixard_backup:
             name: "{{ chosen_vm }}"
@@ -88,7 +94,7 @@
         new_name: "{{ chosen_new_name or omit }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
-        drop_labels: "{{ restore_drop_labels }}"
+        drop_labels: "{{ chosen_drops | split(',') | map('trim') | select if chosen_drops is string else chosen_drops }}"
         start: "{{ restore_start }}"
       register: restored
 

@@ -5,7 +5,7 @@
 
 - name: Show the result
   ansible.builtin.debug:
-    msg: "{{ blixard_outcomes | blixard.core.rolling_table }}"
+    msg: "{{ (blixard_outcomes | blixard.core.rolling_table).splitlines() }}"
   run_once: true
 
 - name: Save the report as an artifact
