@@ -66,7 +66,8 @@ class ScheduleRecord(Value, frozen=True):
     Due times are counted from `since_ms`. `author` is the principal that last set the schedule, in
     encoded form; each backup is authorized as that principal. `uuid` distinguishes the schedule
     from a deleted one of the same name, and is UNSET if the schedule was created before feature
-    level 13.
+    level 13. `drills_since_ms` is when the drills were turned on or got their interval; UNSET if
+    that was before BACKUP_COVERAGE_LEVEL.
     """
 
     spec: BackupScheduleSpec
@@ -75,6 +76,7 @@ class ScheduleRecord(Value, frozen=True):
     revision: int = 1
     since_ms: int = 0
     uuid: str | UnsetType = UNSET
+    drills_since_ms: int | UnsetType = UNSET
 
     @property
     def name(self) -> str:
@@ -129,6 +131,8 @@ class ScheduledVm(Value, frozen=True):
 
     `due_at_ms` is when the next backup is due, which may be in the past. `retry_at_ms` is when a
     failed backup is retried. `backup` is the newest backup that the schedule took.
+    `drill_at_ms` is when the last restore drill with a result began. `drill_problem` says why the
+    scheduled drill is overdue; '' if it is not.
     """
 
     name: str = ""
@@ -142,6 +146,8 @@ class ScheduledVm(Value, frozen=True):
     retry_at_ms: int = 0
     failures: int = 0
     message: str = ""
+    drill_at_ms: int = 0
+    drill_problem: str = ""
 
 
 class BackupSchedule(Value, frozen=True):

@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
 
+from blixard.model.backup_coverage import BackupCoverage
 from blixard.model.base import Value
 from blixard.model.forward import Forward
 from blixard.model.ha import HaMode, OnCrash, VmHa
@@ -265,6 +266,7 @@ class VmStatus(Value, frozen=True):
     `pending_changes` are the saved changes that have not taken effect.
 
     `root_disk_lost` and `lost_volumes` tell which disks have existed and are missing.
+    `backup` is None for a VM that is being deleted, and for the temporary VM of a restore drill.
     """
 
     state: VmState = VmState.CREATING
@@ -285,6 +287,7 @@ class VmStatus(Value, frozen=True):
     pending_changes: tuple[PendingChange, ...] = ()
     root_disk_lost: bool = False
     lost_volumes: tuple[str, ...] = ()
+    backup: BackupCoverage | None = None
 
 
 class SnapshotState(StrEnum):

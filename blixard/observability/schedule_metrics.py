@@ -27,6 +27,10 @@ class ScheduleMetrics:
             "or at the next scheduled time if that is sooner.",
             ("schedule",),
         )
+        self.unscheduled_vms = gauge(
+            "blixard_cluster_vms_without_backup_schedule",
+            "VMs that no backup schedule selects, or only a paused one.",
+        )
         self._late = gauge(
             "blixard_cluster_backup_late_seconds",
             "Longest time that a VM of a schedule has been waiting for a due backup.",

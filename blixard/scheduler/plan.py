@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState
+from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.placement.filters import choose_node, no_node_error, node_verdicts
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
@@ -31,6 +31,13 @@ def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
 
     :raises BlixardError: if that is impossible; the error names the field.
     """
+    planned = _plan(state, desired)
+    if not isinstance(planned.body, c.ChangeVm):
+        return planned
+    return replace(planned, warnings=(*planned.warnings, *_schedule_warnings(state, planned.body)))
+
+
+def _plan(state: ClusterState, desired: DesiredVm) -> VmPlan:
     _check_node(state, desired)
     absent = desired.state is DesiredState.ABSENT
     if not absent and desired.new_name not in {"", desired.spec.name}:
@@ -109,10 +116,10 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
             message = f"there is neither a VM {desired.spec.name} nor a VM {desired.new_name}"
             raise BlixardError(Code.NOT_FOUND, message, field="spec.name")
         done = replace(desired, spec=replace(desired.spec, name=desired.new_name), new_name="")
-        return plan_vm(state, done)
+        return _plan(state, done)
     if new is not None:
         raise vms.name_in_use_error(new, "new_name")
-    planned = plan_vm(state, replace(desired, new_name=""))
+    planned = _plan(state, replace(desired, new_name=""))
     body = planned.body or c.ChangeVm(uuid=old.uuid, expect_revision=old.revision, spec=old.spec)
     assert isinstance(body, c.ChangeVm)
     assert planned.after is not None
@@ -123,18 +130,22 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
         after=planned.after._replace(spec=named),
         actions=("rename", *planned.actions),
         reboot_required=planned.reboot_required,
-        warnings=(*planned.warnings, *_schedule_warnings(state, old, desired.new_name)),
+        warnings=planned.warnings,
     )
 
 
-def _schedule_warnings(state: ClusterState, vm: VmRecord, new_name: str) -> list[str]:
-    """Warn about each backup schedule that a VM leaves when it is renamed."""
-    return [
+def _schedule_warnings(state: ClusterState, change: c.ChangeVm) -> tuple[str, ...]:
+    """Warn about each backup schedule that a rename breaks, or else if the VM leaves its last."""
+    vm = state.vms[change.uuid]
+    renamed = replace(vm, name=change.new_name or vm.name)
+    broken = tuple(
         f"backup schedule {name} selects the VM as {vm.name}, and does not back it up after the "
-        f"rename: replace {vm.name} with {new_name} in the schedule"
+        f"rename: replace {vm.name} with {renamed.name} in the schedule"
         for name, schedule in sorted(state.schedules.items())
-        if schedule.covers(vm) and not schedule.covers(replace(vm, name=new_name))
-    ]
+        if schedule.covers(vm) and not schedule.covers(renamed)
+    )
+    changed = replace(renamed, spec=change.spec, tenant=change.tenant or vm.tenant)
+    return broken or vm_change_warnings(state, vm, changed)
 
 
 def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:

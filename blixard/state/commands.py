@@ -47,7 +47,7 @@ from blixard.state import (
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
-from blixard.state.backup import imports, offsite, restores, schedules
+from blixard.state.backup import coverage, imports, offsite, restores, schedules
 from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
@@ -252,7 +252,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         check_proposer=images.check_importing_proposer,
     ),
     NoteVmBackups: CommandSpec(
-        restores.audit_only, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL
+        coverage.note_backups, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL
     ),
     VmRestored: CommandSpec(
         restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL

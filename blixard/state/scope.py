@@ -31,10 +31,12 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
 
     `images`, `volumes`, `operations`, `backup_operations`, `old_disks`, `deleted_vms`, `schedules`,
     `networks` and `security_groups` hold only visible records. `vms` and its indexes are complete,
-    and the methods filter them.
+    and the methods filter them. `unfiltered_schedules` serves only to tell whether a visible VM is
+    backed up, which a schedule for all tenants can do.
     """
 
     tenants: frozenset[str] = frozenset()
+    unfiltered_schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
 
     def vm(self, name: str) -> VmRecord | None:
         """Return the VM with that name, if it is visible."""
@@ -105,7 +107,7 @@ class Scope:
         fields["offsite_copies"] = HashTrieMap()  # their errors can name the VMs of any tenant
         fields["networks"] = self._visible_networks(state.networks)
         fields["security_groups"] = self._visible_groups(state.security_groups)
-        return ScopedState(**fields, tenants=self._tenants)
+        return ScopedState(**fields, tenants=self._tenants, unfiltered_schedules=state.schedules)
 
     def _visible_images(
         self, images: HashTrieMap[str, ImageRecord]

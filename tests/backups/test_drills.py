@@ -233,5 +233,6 @@ async def test_a_scheduled_drill_that_cannot_start_is_a_problem(
     )
     operation = await scheduled_drill(node, client)
     assert operation.message.startswith("the drill could not start")
-    assert await problems(node) == {("operation_failed", f"operation/{operation.id}")}
+    assert await problems(node) == {("drill_overdue", "vm/web1")}
+    assert (await client.backup_schedule("hourly")).vms[0].drill_problem == operation.message
     assert next_drill(node.state, "n1") is None

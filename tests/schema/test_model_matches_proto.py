@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET, UnsetType
 
 from blixard.model import (
+    backup_coverage,
     cluster,
     forward,
     governing,
@@ -43,6 +44,7 @@ VALUES = sorted(
     {
         item
         for module in (
+            backup_coverage,
             forward,
             *(cluster, governing, governing_requests, image, operation, platform, requests, vm),
         )

@@ -220,7 +220,7 @@ async def show(session: Session, name: Name) -> None:
         blixard vm backup schedule show nightly
     """
     schedule = await session.client.backup_schedule(name)
-    session.show(schedule, lambda: f"{_details(schedule)}\n{_vm_table(schedule.vms)}")
+    session.show(schedule, lambda: f"{_details(schedule)}\n{_vm_table(schedule)}")
 
 
 @command("vm backup schedule delete", prompt="Delete schedule {name}")
@@ -299,7 +299,8 @@ def _details(schedule: BackupSchedule) -> str:
     )
 
 
-def _vm_table(vms: Iterable[ScheduledVm]) -> str:
+def _vm_table(schedule: BackupSchedule) -> str:
+    drill_header = ["LAST DRILL"] if schedule.spec.drill else []
     rows = (
         (
             vm.name,
@@ -307,11 +308,16 @@ def _vm_table(vms: Iterable[ScheduledVm]) -> str:
             vm.state.value + (", overdue" if vm.overdue else ""),
             vm.backup,
             views.format_time(vm.retry_at_ms or vm.due_at_ms),
-            vm.message,
+            *([_format_last_drill(vm)] if drill_header else []),
+            "; ".join(filter(None, (vm.message, vm.drill_problem))),
         )
-        for vm in vms
+        for vm in schedule.vms
     )
-    return table(("VM", "NODE", "STATE", "LAST BACKUP", "DUE", "MESSAGE"), rows)
+    return table(("VM", "NODE", "STATE", "LAST BACKUP", "DUE", *drill_header, "MESSAGE"), rows)
+
+
+def _format_last_drill(vm: ScheduledVm) -> str:
+    return (views.format_time(vm.drill_at_ms) or "none") + (", overdue" if vm.drill_problem else "")
 
 
 def _prune_table(backups: Iterable[RetainedBackup]) -> str:
@@ -360,4 +366,5 @@ def _summarize_states(vms: Sequence[ScheduledVm]) -> str:
         "not yet due" if vm.state is RunState.WAITING else vm.state.value for vm in vms
     )
     counts["overdue"] = sum(vm.overdue for vm in vms)
+    counts["with an overdue drill"] = sum(bool(vm.drill_problem) for vm in vms)
     return ", ".join(f"{count} {state}" for state, count in counts.items() if count) or "no VMs"

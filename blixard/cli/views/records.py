@@ -11,6 +11,7 @@ from blixard.cli.views import ha as ha_views
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
 from blixard.model import ha, io_limits, quiesce
+from blixard.model.backup_coverage import BackupCoverage
 from blixard.model.cluster import Member, MemberState, Token
 from blixard.model.image import Image, ImageStreaming
 from blixard.model.placement import GROUPS, PlacementSpec
@@ -38,8 +39,15 @@ def vm_table(vms: Sequence[Vm]) -> str:
     """Format VMs as a table."""
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
     any_replicated = any(vm.status.protection for vm in vms)
+    any_backups = any(
+        (backup := vm.status.backup) and (backup.last or backup.scheduled) for vm in vms
+    )
     return tenant_table(
-        (*headers, "COPY") if any_replicated else headers,
+        (
+            *headers,
+            *(["COPY"] if any_replicated else []),
+            *(["LAST BACKUP"] if any_backups else []),
+        ),
         (
             (
                 vm.spec.name,
@@ -50,6 +58,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
                 vm.image or vm.spec.image,
                 next(iter(vm.status.addresses), ""),
                 *([replication_views.format_summary(vm)] if any_replicated else []),
+                *([_backup_summary(vm.status.backup)] if any_backups else []),
             )
             for vm in vms
         ),
@@ -97,6 +106,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             *((name.replace("_", " "), value) for name, value in _placement_rows(spec.placement)),
             *replication_views.details(vm),
             *ha_views.details(vm),
+            *(_backup_rows(status.backup) if status.backup and exists else ()),
             ("labels", format_mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             *(("pending change", change.message) for change in status.pending_changes),
@@ -107,6 +117,22 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("created", format_time(vm.created_at_ms) if exists else ""),
         )
     )
+
+
+def _backup_summary(backup: BackupCoverage | None) -> str:
+    if backup is None:
+        return ""
+    when = format_time(backup.last.at_ms) if backup.last else "none"
+    return when if backup.scheduled else f"{when} (no schedule)"
+
+
+def _backup_rows(backup: BackupCoverage) -> Iterator[tuple[str, str]]:
+    if last := backup.last:
+        yield "last backup", f"{format_time(last.at_ms)} ({last.id} in store {last.store})"
+    else:
+        yield "last backup", "none"
+    unnamed = "a schedule for all tenants" if backup.scheduled else "none"
+    yield "schedules", ", ".join(backup.schedules) or unnamed
 
 
 def _plain_settings(spec: VmSpec) -> Iterator[tuple[str, str]]:

@@ -14,6 +14,8 @@ from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.cli.views.records import vm_details, vm_table
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import Vm, VmState
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
@@ -28,14 +30,21 @@ async def list_(
         list[str] | None, typer.Option(metavar="KEY=VALUE", help="Filter by label. Repeatable.")
     ] = None,
     tenant: TenantFilter = "",
+    no_backup_schedule: Annotated[
+        bool,
+        typer.Option("--no-backup-schedule", help="List only the VMs that no schedule backs up."),
+    ] = False,
 ) -> None:
     """List VMs.
 
     Examples:
         blixard vm list
         blixard vm list --node node2 --label role=web --watch
+        blixard vm list --no-backup-schedule
     """
     vms = await session.client.list_vms(node=node, labels=mapping(label, "--label"), tenant=tenant)
+    if no_backup_schedule:
+        vms = tuple(filter(_lacks_backup_schedule, vms))
     session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms))
 
 
@@ -50,3 +59,12 @@ async def show(session: Session, name: Name) -> None:
     session.vm = name
     vm = await session.client.vm(name)
     session.show(vm, lambda: vm_details(vm))
+
+
+def _lacks_backup_schedule(vm: Vm) -> bool:
+    if vm.drill or vm.status.state is VmState.DELETING:
+        return False
+    if vm.status.backup is None:  # An empty list would suggest that all VMs are backed up.
+        message = "--no-backup-schedule needs version 0.17.0 or later on the nodes"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return not vm.status.backup.scheduled

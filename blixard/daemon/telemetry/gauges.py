@@ -25,6 +25,7 @@ from blixard.services.base.ports import Certificates
 from blixard.services.cluster.certificates import certificate_reply
 from blixard.services.views.ha import host_losses
 from blixard.services.views.replication import is_lagging, replication_lag_seconds
+from blixard.state.backup.coverage import backup_coverage
 from blixard.state.cluster import ClusterState
 from blixard.state.migration import balancing
 from blixard.state.replication import split_brains
@@ -170,7 +171,12 @@ async def update_schedule_gauges(metrics: Metrics, state: ClusterState, now_ms: 
             for name, schedule in state.schedules.items()
         }
 
+    def count_unscheduled() -> int:
+        statuses = (backup_coverage(state, vm) for vm in state.vms.values())
+        return sum(not status.scheduled for status in statuses if status)
+
     # Count in a thread, because each schedule may scan all VMs.
+    metrics.schedules.unscheduled_vms.set(await asyncio.to_thread(count_unscheduled))
     metrics.schedules.set(
         await asyncio.to_thread(collect_statuses) if state.schedules else {}, now_ms
     )

@@ -15,6 +15,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.drill import DrillOrigin
@@ -185,6 +186,9 @@ class VmRecord(Value, frozen=True):
 
     `root_disk_created` is set only while the report does not tell whether the root disk has
     existed: read it through `blixard.state.vm.lost_disks.has_had_root_disk`.
+
+    `recent_backups` is always UNSET before BACKUP_COVERAGE_LEVEL: read it through
+    `blixard.state.backup.coverage.recent_backups`.
     """
 
     name: str
@@ -239,6 +243,7 @@ class VmRecord(Value, frozen=True):
     drill: DrillOrigin | UnsetType = UNSET
     ceph_clients: CephClients | UnsetType = UNSET
     root_disk_created: bool | UnsetType = UNSET
+    recent_backups: tuple[RecentBackup, ...] | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

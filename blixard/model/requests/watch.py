@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from blixard.model.backup_coverage import BackupCoverage
 from blixard.model.base import Value
 from blixard.model.cluster import Node
 from blixard.model.ha import HaState
@@ -91,6 +92,7 @@ class VmSummary(Value, frozen=True):
     replication: ReplicationSummary | None = None
     ha: HaSummary | None = None
     on_shared_pool: bool = False
+    backup: BackupCoverage | None = None
 
 
 class RemovedResources(Value, frozen=True):

@@ -17,6 +17,7 @@ from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
+from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
@@ -149,6 +150,8 @@ class RestorePlan:
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
+        if old is not None:
+            self.warnings += vm_change_warnings(state, old, replace(old, spec=spec))
         if old is not None and fenced_vm is None:
             self.warnings += restores.survivor_warnings(old, names)
         if fenced_vm is not None:

@@ -33,7 +33,9 @@ from blixard.reconcile.backup.scheduled_runs import (
     deletion_audit_command,
     redact_reclaim_blocker,
 )
+from blixard.scheduler.backup.coverage import schedule_change_warnings
 from blixard.scheduler.backup.due import next_scheduled_ms, schedule_statuses
+from blixard.scheduler.backup.overdue_drills import last_drill_ms, overdue_drills
 from blixard.services.audit.service import record_denied
 from blixard.services.authz.actions import DELETE_BACKUPS
 from blixard.services.backup.access import check_local_node
@@ -97,7 +99,9 @@ async def set_backup_schedule(
     if (record := state.schedules.get(name)) is None:
         return r.BackupScheduleReply(changed=changed)
     view = _schedule_view(state, record, ctx.node_ctx.now_ms())
-    warnings = tuple(_schedule_warnings(view, stores)) if changed else ()
+    if not changed:
+        return r.BackupScheduleReply(schedule=view)
+    warnings = (*_schedule_warnings(view, stores), *schedule_change_warnings(state, existing))
     return r.BackupScheduleReply(changed=changed, schedule=view, warnings=warnings)
 
 
@@ -134,8 +138,10 @@ async def delete_backup_schedule(
         revision = _require_schedule(state, request.name).revision
         return Decision(body=DropSchedule(name=request.name, expect_revision=revision))
 
+    old = ctx.node_ctx.state.schedules.get(request.name)
     await ctx.commit(decide)
-    return r.BackupScheduleReply(changed=True)
+    warnings = schedule_change_warnings(ctx.node_ctx.state, old)
+    return r.BackupScheduleReply(changed=True, warnings=warnings)
 
 
 async def prune_backup_schedule(
@@ -277,6 +283,9 @@ def _resolve_store(requested: str, stores: StoresByNode) -> str:
 def _schedule_view(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSchedule:
     zone, author = zone_or_utc(record.spec.time_zone), author_of(record)
     statuses = schedule_statuses(state, record, now_ms, zone)
+    if record.spec.drill:
+        overdue = overdue_drills(state, record, now_ms, zone)
+        statuses = (_with_drill(state, record, status, overdue) for status in statuses)
     if state.restore_pause:  # The metrics keep the due times, so a forgotten pause raises alerts.
         statuses = map(_paused_after_restore, statuses)
     is_paused = record.spec.paused or state.restore_pause
@@ -288,6 +297,15 @@ def _schedule_view(state: ClusterState, record: ScheduleRecord, now_ms: int) -> 
         next_at_ms=0 if is_paused else next_scheduled_ms(record, now_ms, zone),
         vms=tuple(sorted(statuses, key=lambda vm: vm.name)),
     )
+
+
+def _with_drill(
+    state: ClusterState, schedule: ScheduleRecord, status: ScheduledVm, overdue: Mapping[str, str]
+) -> ScheduledVm:
+    if status.state is RunState.MISSING or (vm := state.vm(status.name)) is None:
+        return status
+    at_ms = last_drill_ms(state, schedule, vm.uuid)
+    return replace(status, drill_at_ms=at_ms, drill_problem=overdue.get(vm.uuid, ""))
 
 
 def _paused_after_restore(vm: ScheduledVm) -> ScheduledVm:

@@ -1,6 +1,6 @@
 """Finds the restore drills, backups and restores that have failed. Pure.
 
-Each failure is exactly one entry. A backup that a schedule took is left to the schedule's entry.
+Each failure is exactly one entry. A schedule's backups and drills have lasting entries instead.
 """
 
 from __future__ import annotations
@@ -63,4 +63,5 @@ def recent_failures(facts: Facts) -> Iterator[Problem]:
 def _has_other_entry(facts: Facts, operation: BackupOperationRecord) -> bool:
     if operation.kind is OperationKind.BACKUP_VM:
         return bool(operation.schedule)
-    return operation.drill is not None and operation.vm in facts.state.vms
+    is_overdue_drill = operation.schedule in facts.state.schedules
+    return (operation.drill is not None or is_overdue_drill) and operation.vm in facts.state.vms

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems import (
+    backup_coverage,
     backup_operations,
     backups,
     certificates,
@@ -72,6 +73,8 @@ _STATE_RULES: tuple[_Rule, ...] = (
     backups.unusable_keys,
     backups.damaged,
     backups.failing_schedules,
+    backup_coverage.empty_schedules,
+    backup_coverage.missed_drills,
     offsite.failing_copies,
     backup_operations.failed_drills,
     backup_operations.recent_failures,
@@ -91,6 +94,8 @@ _TENANT_RULES = frozenset[_Rule](
         operations.waiting_migrations,
         operations.recent_failures,
         backups.failing_schedules,
+        backup_coverage.empty_schedules,
+        backup_coverage.missed_drills,
         backup_operations.failed_drills,
         backup_operations.recent_failures,
     }

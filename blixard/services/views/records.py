@@ -29,6 +29,7 @@ from blixard.services.base.yaml_text import dump
 from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
+from blixard.state.backup.coverage import backup_coverage
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
@@ -82,6 +83,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
         root_disk_lost="" in lost,
         lost_volumes=tuple(filter(None, lost)),
+        backup=backup_coverage(state, record),
     )
     if not (outage := unreachable_reason(state, record.node)):
         return reported

@@ -46,6 +46,7 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
         addresses=status.addresses,
         reboot_required=status.reboot_required,
         disk_damage=status.disk_damage,
+        backup=status.backup,
         on_shared_pool=record.location.is_shared,
         operation=record.moving or "",
         replication=_replication_summary(record, status.protection),

@@ -8,6 +8,8 @@ from typing import Any, TypeAlias
 from rpds import HashTrieMap
 
 from blixard.model.replicated.records import VmRecord
+from blixard.state.backup.coverage import all_schedules
+from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import access_blocker
@@ -42,10 +44,14 @@ def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
 def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
     """Return the UUIDs of the VMs whose API view is affected by a change to another record.
 
-    That record is the VM's node, a pool on that node, one of the VM's volumes, or a disk that a
-    failover of the VM has left behind.
+    That record is the VM's node, a pool on that node, one of the VM's volumes, a backup schedule or
+    its run, or a disk that a failover of the VM has left behind.
     """
-    uuids: set[str] = set()
+    uuids = set(changed_keys(old.runs, new.runs))
+    schedules = all_schedules(old), all_schedules(new)
+    for name in changed_keys(*schedules):
+        for schedule in (table[name] for table in schedules if name in table):
+            uuids.update(vm.uuid for vm in covered_vms(new, schedule))
     for node in {*changed_keys(old.nodes, new.nodes), *changed_keys(old.cordons, new.cordons)}:
         if _node_condition(old, node) != _node_condition(new, node):
             uuids.update(new.vms_by_node.get(node, ()))

@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import Code, Reason
 from blixard.model.operation import ENDED, OperationKind, OperationState
 from blixard.model.replicated import commands as c
@@ -17,7 +18,7 @@ from blixard.model.replicated.backup_operations import (
     CancelBackupOperation,
     ReportBackupProgress,
 )
-from blixard.state.backup import drills, events
+from blixard.state.backup import coverage, drills, events
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
@@ -173,6 +174,9 @@ def _enter(
     operation = replace(operation, state=new_state, message=message, since_ms=since_ms)
     if new_state is _S.FAILED:
         state = events.with_failed_backup(state, operation)
+    if new_state is _S.COMPLETED and operation.kind is OperationKind.BACKUP_VM:
+        backup = RecentBackup(operation.backup, operation.store, operation.created_at_ms)
+        state = coverage.with_backup(state, operation.vm, backup)
     return _put(state, operation)
 
 

@@ -171,6 +171,7 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             platform=old.platform,
             epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
             home=old.home,
+            recent_backups=old.recent_backups,
             recovery=old.recovery and replace(old.recovery, verification=UNSET),
             root_location=replace(new.location, obsolete=obsolete, turn=old.location.turn + 1)
             if old.root_location
@@ -185,11 +186,6 @@ def finish_restore(state: ClusterState, command: c.Command, body: VmRestored) ->
     if command.level >= LOST_DISKS_LEVEL:
         vm = replace(vm, root_disk_created=True)
     return vm_table.put(state, replace(vm, restoring=UNSET)), vm.uuid
-
-
-def audit_only(state: ClusterState, command: c.Command, body: NoteVmBackups) -> RuleResult:
-    """Change nothing. The command exists only to produce an audit record."""
-    return state, body.name
 
 
 def audit_resource(state: ClusterState, body: NoteVmBackups) -> str:

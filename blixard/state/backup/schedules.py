@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import asdict, replace
 from rpds import HashTrieMap
 
+from blixard.model.backup_coverage import BACKUP_COVERAGE_LEVEL, RecentBackup
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -25,6 +26,7 @@ from blixard.model.schedule import (
     ScheduleRecord,
 )
 from blixard.state import notifications
+from blixard.state.backup import coverage
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -76,6 +78,11 @@ def put(state: ClusterState, command: c.Command, body: PutSchedule) -> RuleResul
         since_ms=command.at_ms,
         uuid=body.uuid if old is None else old.uuid,
     )
+    if (drill := new.spec.drill) and command.level >= BACKUP_COVERAGE_LEVEL:
+        if old and old.spec.drill and old.spec.drill.every_seconds == drill.every_seconds:
+            new = replace(new, drills_since_ms=old.drills_since_ms)
+        else:
+            new = replace(new, drills_since_ms=command.at_ms)
     if old is not None:
         if all(getattr(old.spec, field) == getattr(new.spec, field) for field in _TIMING_FIELDS):
             new = replace(new, since_ms=old.since_ms)
@@ -122,6 +129,9 @@ def end_run(state: ClusterState, command: c.Command, body: EndRun) -> RuleResult
     run = replace(run, ended_ms=command.at_ms, message=body.message[:MESSAGE_MAX])
     if body.backup:
         run = replace(run, failures=0, backup=body.backup, backup_ms=run.began_ms)
+        # After a crash, the schedule can find a backup whose operation never completed.
+        store = state.schedules[run.schedule].spec.store
+        state = coverage.with_backup(state, run.uuid, RecentBackup(run.backup, store, run.began_ms))
     else:
         run = replace(run, failures=run.failures + 1)
         if run.failures == 1:  # The retries belong to the same event.

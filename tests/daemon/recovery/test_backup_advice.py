@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
 from tests.replication.test_verify import flip
@@ -63,6 +64,36 @@ async def test_schedule_retries_when_its_store_is_back(cluster: OperatedCluster)
     assert "web" in await cluster.run_advice(problem)
     unmounted.rename(cluster.root / "nas")
     await cluster.until_cleared(problem)
+    await cluster.assert_backup_has("web", data)
+
+
+async def test_schedule_that_lost_its_vms_is_corrected_or_paused(cluster: OperatedCluster) -> None:
+    data = await cluster.add_vm("web", "--label tier=database")
+    await cluster.run("vm backup schedule set hourly --label tier=db --every 1h")
+    assert "web" in await cluster.run("vm list --no-backup-schedule")
+    await cluster.follow("schedule_empty", "schedule/hourly")
+    await cluster.run("vm backup schedule set hourly --resume")
+    problem = await cluster.problem("schedule_empty", "schedule/hourly")
+    await cluster.run("vm backup schedule set hourly --label tier=database")
+    await cluster.until_cleared(problem)
+    await cluster.until(lambda: cluster.vm("web").recent_backups)
+    assert "web" not in await cluster.run("vm list --no-backup-schedule")
+    assert "LAST BACKUP" in await cluster.run("vm list")
+    assert cluster.vm("web").recent_backups[-1].id in await cluster.run("vm show web")
+    await cluster.assert_backup_has("web", data)
+
+
+async def test_drill_that_lacked_memory_is_repeated(cluster: OperatedCluster) -> None:
+    data = await cluster.add_vm("web")
+    rules = (await cluster.client.placement_rules()).rules
+    await cluster.client.set_placement_rules(
+        replace(rules, memory_per_mille=1), ["memory_per_mille"]
+    )
+    await cluster.run("vm backup schedule set daily --all --every 1d --drill-every 7d")
+    await cluster.problem("drill_overdue", "vm/web")
+    assert "none, overdue" in await cluster.run("vm backup schedule show daily")
+    await cluster.client.set_placement_rules(rules, ["memory_per_mille"])
+    await cluster.follow("drill_overdue", "vm/web")
     await cluster.assert_backup_has("web", data)
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model import standby
 from blixard.model.cluster import MemberClock
-from blixard.model.drill import DrillHistory, DrillResult
+from blixard.model.drill import DrillHistory, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode
 from blixard.model.network import NetworkSpec
 from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun
@@ -34,7 +34,7 @@ from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
 from blixard.model.replicated.state_check import StateDigest
 from blixard.model.restore_pause import SetRestorePause
-from blixard.model.schedule import BackupScheduleSpec, ScheduleRecord
+from blixard.model.schedule import BackupScheduleSpec, RunRecord, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
 from blixard.model.verification import VerificationRecord, VerificationState
@@ -188,7 +188,20 @@ SCHEDULE = ScheduleRecord(
     tenant="default",
     since_ms=1,
 )
+BY_LABEL = replace(SCHEDULE.spec, vms=(), labels={"tier": "db"})
 SOON = {"certificate_expires_at_ms": 9 * DAY_MS}
+
+
+def miss_drill(**checks: Any) -> Step:
+    def step(world: World) -> None:
+        spec = replace(SCHEDULE.spec, store="nas", drill=DrillSchedule(3600, **checks))
+        world.put("schedules", "often", replace(SCHEDULE, spec=spec))
+        uuid = world.vm().uuid
+        world.put("runs", uuid, (RunRecord("often", uuid, 1, "n1", 1, 1, 1, backup="b"),))
+        world.now_ms += 2 * DAY_MS
+
+    return step
+
 
 CASES: list[tuple[str, str, str, list[Step]]] = [
     # kind, subject, a part of the remedy, the steps that cause the problem
@@ -285,6 +298,10 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("backup_damaged", "store/nas", "--node n2", [observe("n2", damaged_backups={"nas": 1})]),
     ("backup_failing", "schedule/often", "show often",
      [put("schedules", "often", SCHEDULE), lambda world: world.run(130)]),
+    ("schedule_empty", "schedule/often", "correct the labels",
+     [put("schedules", "often", replace(SCHEDULE, spec=BY_LABEL))]),
+    ("drill_overdue", "vm/web", "drill web --store nas", [miss_drill()]),
+    ("drill_overdue", "vm/web", "with the checks", [miss_drill(console_text="login:")]),
     ("drill_failed", "vm/web", "backup restore web", [fail_drill]),
     ("offsite_copy_failing", "offsite-copy/far", "offsite run far",
      [put("offsite_copies", "far", OffsiteCopyRecord(FAR, run=OffsiteRun(failures=1)))]),

@@ -14,6 +14,7 @@ from msgspec.structs import fields, replace
 from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import BlixardError
 from blixard.model.platform import Platform
@@ -119,6 +120,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "snapshot_scopes": ({"s": SnapshotScope(disk_only=True)}, RESET, REFUSED, RESET, KEPT),
     "drill": (DrillOrigin(operation="d", name="db"), KEPT, REFUSED, REFUSED, REFUSED),
     "ceph_clients": (CephClients(epoch=0), KEPT, RESET, RESET, KEPT),
+    "recent_backups": ((RecentBackup("b", "s", 1),), KEPT, KEPT, RESET, KEPT),
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {

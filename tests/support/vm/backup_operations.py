@@ -10,7 +10,7 @@ from blixard.model.cluster import Role
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.transport.inproc import InprocTransport
 
-_KINDS = {"operation_failed", "drill_failed", "backup_failing", "vm_down"}
+_KINDS = {"operation_failed", "drill_failed", "drill_overdue", "backup_failing", "vm_down"}
 
 
 def client_of(

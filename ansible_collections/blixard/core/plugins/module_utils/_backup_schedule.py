@@ -41,11 +41,14 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         return _prune(client, params, check_mode)
     old = _find(client, name)
     if params["state"] == "absent":
+        warnings = []
         if check_mode:  # the method has no dry run
             require_owner(f"schedule {name}", old, params["tenant"])
+            warnings = [] if old is None else _predict_deletion_warnings(client, name)
         elif old is not None:
-            call_for_tenant(client, "schedule", DELETE, {"name": name}, params["tenant"])
-        return dict(change_result(f"schedule {name}", _diff_fields(old), None, check_mode), schedule=None)
+            warnings = call_for_tenant(client, "schedule", DELETE, {"name": name}, params["tenant"])["warnings"]
+        result = change_result(f"schedule {name}", _diff_fields(old), None, check_mode)
+        return dict(result, schedule=None, warnings=warnings)
     given = _given_fields(params)
     if old is not None and not given and params["tenant"] in (None, old["tenant"]):
         reply = {"schedule": old, "warnings": []}  # an empty mask would mean all fields
@@ -76,6 +79,18 @@ def _drill_warnings(old: dict | None, drill: dict | None) -> list[str]:
     before = dict(before, boot_timeout=before["timeout_seconds"])
     lost = [f"drill.{option}" for option, value in drill.items() if value is None and before.get(option)]
     return reset_warnings(f"schedule {old['spec']['name']}", lost)
+
+
+def _predict_deletion_warnings(client: Client, name: str) -> list[str]:
+    """Preview a pause, which leaves the same VMs without a schedule as the deletion."""
+    pause = {"spec": {"name": name, "paused": True}, "update_mask": ["paused"], "dry_run": True}
+    try:
+        warnings = client.call("BackupScheduleService/SetBackupSchedule", pause)["warnings"]
+    except ApiError as error:
+        if error.code == "permission_denied":  # A policy can forbid changes and still allow the deletion.
+            return []
+        raise
+    return [warning for warning in warnings if warning.startswith("no schedule backs up")]
 
 
 def _find(client: Client, name: str) -> dict | None:

@@ -212,7 +212,16 @@ def info(client, params):
             request["tenant"] = tenant
         vms = client.call("VmService/ListVms", request)["vms"]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
-    return with_vm_usage(client, {"changed": False, "vms": vms, "msg": count}, params.get("usage"))
+    result = {"changed": False, "vms": vms, "without_backup_schedule": _without_backup_schedule(vms), "msg": count}
+    return with_vm_usage(client, result, params.get("usage"))
+
+
+def _without_backup_schedule(vms):
+    """Return the names of the VMs that no schedule backs up, or None if the daemon is too old to tell."""
+    eligible = [vm for vm in vms if not vm.get("drill") and vm["status"]["state"] != "deleting"]
+    if not all(vm["status"].get("backup") for vm in eligible):
+        return None
+    return [vm["spec"]["name"] for vm in eligible if not vm["status"]["backup"]["scheduled"]]
 
 
 def find(client, name):

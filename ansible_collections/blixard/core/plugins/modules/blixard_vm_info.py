@@ -81,6 +81,9 @@ vms:
       RV(blixard.core.blixard_ha_info#module:status.vms). C(status.crash_restarts) counts the
       restarts after a crash. C(status.streaming) is true while the VM runs on an image that is
       still arriving.
+    - C(status.backup.last) has the C(id), C(store) and C(at_ms) of the VM's last backup, or is null.
+      C(status.backup.scheduled) tells whether a schedule backs up the VM, and
+      C(status.backup.schedules) names the schedules that the caller can see.
   returned: success
   type: list
   elements: dict
@@ -149,6 +152,15 @@ vms:
       user_data_sha256: ""
       revision: 3
       created_at_ms: 1790000000000
+without_backup_schedule:
+  description:
+    - The names of those RV(vms) that no backup schedule selects, or only a paused one.
+    - Null if the cluster runs a version before 0.17.0.
+  returned: success
+  type: list
+  elements: str
+  sample: [web1]
+  version_added: "0.17.0"
 msg:
   description: A short summary.
   returned: always
