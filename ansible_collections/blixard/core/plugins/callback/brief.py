@@ -239,7 +239,10 @@ def _text(data, status):
     """Return the text that follows the status on a result line."""
     if _hidden(data):
         return "(hidden by no_log)"
-    texts = [data["msg"] if isinstance(data.get("msg"), str) else ""]
+    msg = data.get("msg")
+    if isinstance(msg, list) and all(isinstance(line, str) for line in msg):
+        msg = "\n".join(msg)
+    texts = [msg if isinstance(msg, str) else ""]
     if status == "skipped":
         texts = [str(data.get("skip_reason") or data.get("skipped_reason") or "")]
     if status in ("failed", "ignored", "unreachable"):
