@@ -18,6 +18,7 @@ from blixard.scheduler.placement.filters import choose_node, no_node_error, node
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
+from blixard.scheduler.vm.clone_placement import place_clone
 from blixard.scheduler.vm.labels import with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
@@ -157,7 +158,7 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
     if desired.clone_of:
-        return clones.plan_clone(state, desired)
+        return place_clone(state, desired, clones.plan_clone(state, desired))
     desired = with_edited_labels(desired, {})
     draft = new_vm.draft_record(state, desired)
     if desired.on_node:

@@ -45,7 +45,15 @@ def as_settled(vm: VmRecord) -> VmRecord:
     if not vm.settled or report.state is VmState.CREATING:
         state = _SETTLED_STATES[vm.power]
         report = replace(report, state=state, power_generation=vm.power_generation)
-    return replace(vm, report=report, moving=UNSET, clone_of=UNSET, cloning=UNSET, detaching=UNSET)
+    return replace(
+        vm,
+        report=report,
+        moving=UNSET,
+        clone_of=UNSET,
+        cloning=UNSET,
+        clone_target=UNSET,
+        detaching=UNSET,
+    )
 
 
 def with_planned_migrations(

@@ -140,6 +140,13 @@ class CallAuthorizer:
             record_denied(node_ctx, call, error)
             raise
 
+    def is_permitted(
+        self, node_ctx: NodeContext, call: Call, action: str, resource: Resource
+    ) -> bool:
+        """Return whether the caller's role or a policy permits a method on a resource."""
+        denial = self._authorizer.denying_policy(node_ctx.state, call.principal, action, resource)
+        return denial is None
+
     def is_forbidden(
         self, node_ctx: NodeContext, call: Call, action: str, resource: Resource
     ) -> bool:

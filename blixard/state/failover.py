@@ -275,6 +275,7 @@ def record_after_failover(
             power_generation=vm.power_generation,
         ),
         reboot_revision=UNSET,
+        clone_target=UNSET,
         action=UNSET,
         snapshots=vm.snapshots if keeps_snapshots else UNSET,
         snapshot_scopes=scopes if keeps_snapshots else UNSET,

@@ -85,6 +85,7 @@ from blixard.state.machine import StateMachine
 from blixard.state.migration.drain import active_batch, vms_needing_step
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
+from tests.state.clone_history import append_clone_commands
 from tests.state.ha_history import append_ha_commands
 from tests.state.notification_history import append_notification_commands
 from tests.state.old_disk_history import append_old_disk_commands
@@ -1046,6 +1047,7 @@ async def main(target: Path) -> None:
     append_notification_commands(recorded)
     append_ha_commands(recorded)
     append_old_disk_commands(recorded)
+    append_clone_commands(recorded)
     append_site_commands(recorded)
     history = format_history(recorded)
     target.write_text(history)

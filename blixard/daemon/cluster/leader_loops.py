@@ -26,6 +26,7 @@ from blixard.reconcile.ha.bmc_check_loop import BmcCheckLoop
 from blixard.reconcile.ha.bmc_fencing import ask_bmc
 from blixard.reconcile.ha.bmc_ports import BmcPorts
 from blixard.reconcile.ha.leader_loop import HaLeaderLoop, HaPorts
+from blixard.reconcile.migration.clone_loop import CloneMigrationLoop
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.services.base.node_context import PeerCaller
 
@@ -104,6 +105,7 @@ class LeaderLoops:
                 ports.node, clocks, state=ports.state, propose=ports.propose, on_failure=on_failure
             ),
             BatchLoop(batch_ports, on_failure=on_failure),
+            CloneMigrationLoop(batch_ports, on_failure=on_failure),
             DeadlineLoop(batch_ports, on_failure=on_failure),
             BalancingLoop(batch_ports, evaluate_load, latest_load, on_failure=on_failure),
             HaLeaderLoop(ha_ports, on_failure=on_failure),

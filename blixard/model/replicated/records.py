@@ -189,6 +189,9 @@ class VmRecord(Value, frozen=True):
 
     `recent_backups` is always UNSET before BACKUP_COVERAGE_LEVEL: read it through
     `blixard.state.backup.coverage.recent_backups`.
+
+    `clone_target` is the node to which a new clone migrates before its first start. Until then, the
+    clone counts against that node's capacity and placement groups.
     """
 
     name: str
@@ -244,6 +247,7 @@ class VmRecord(Value, frozen=True):
     ceph_clients: CephClients | UnsetType = UNSET
     root_disk_created: bool | UnsetType = UNSET
     recent_backups: tuple[RecentBackup, ...] | UnsetType = UNSET
+    clone_target: str | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:
@@ -298,6 +302,8 @@ class VmRecord(Value, frozen=True):
         """The state shown to callers: the reported state, adjusted for pending requests."""
         if self.deleting:
             return VmState.DELETING
+        if self.clone_target and self.report.state is VmState.STOPPED:
+            return VmState.CREATING
         if self.moving is not UNSET and self.report.state is VmState.RUNNING:
             return VmState.MIGRATING
         if self.report.state is VmState.CREATING or self.settled:

@@ -486,7 +486,8 @@ class MigrationSource:
         If the migration attempt stopped the guest, the guest is started again.
         """
         vm = self._latest_vm()
-        if await self._restore_disks() and not vm.deleting and vm.power is Power.RUNNING:
+        should_run = vm.power is Power.RUNNING and not (vm.deleting or vm.clone_target)
+        if await self._restore_disks() and should_run:
             if await self._has_crashed():
                 try:
                     await check_before_start(self._ports.vms, vm)

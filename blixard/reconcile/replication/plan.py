@@ -39,6 +39,7 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
         vm.deleting
         or vm.report.state is VmState.CREATING
         or vm.clone_of is not UNSET
+        or vm.clone_target is not UNSET
         or vm.reverting_to is not None
         or bool(busy_message(state, vm) or node_blocker(state, vm, vm.node))
     )

@@ -186,7 +186,8 @@ def _plan_power(
     record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float
 ) -> PlannedStep:
     """Return the next step towards the requested power state."""
-    if record.settled:
+    # A clone's start is requested again when the clone has reached its target.
+    if record.settled or (record.clone_target and is_off(observed)):
         return PlannedStep(step=Step.NOTHING)
     if record.action is PowerAction.RESTART:
         return _plan_restart(record, observed, stopping, now)

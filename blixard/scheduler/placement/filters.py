@@ -161,28 +161,19 @@ def constraint_objections(
         yield Objection(why, "spec.placement", is_hard=False)
 
 
-def check_new_vm(
-    state: ClusterState, vm: VmRecord, node: str, *, clone: bool = False
-) -> tuple[str, ...]:
-    """Check a new VM against a node, and return the warnings.
+def check_new_vm(state: ClusterState, vm: VmRecord, node: str) -> None:
+    """Check a new VM against a node.
 
-    :param clone: whether the VM is a clone. A clone must be created on its source's node, so a
-        violated placement rule causes only a warning.
     :raises BlixardError: if the node cannot take the VM.
     """
     check_nic_model(vm.spec, state.nodes[node])
-    warnings = []
     for reason, request_field, is_hard, _ in placement_objections(state, vm, node):
-        if request_field == CAPACITY_FIELD:
-            if is_hard:
-                raise BlixardError(
-                    Code.RESOURCE_EXHAUSTED, reason, field=request_field, reason=Reason.NODE_FULL
-                )
-        elif is_hard or not clone:
+        if request_field != CAPACITY_FIELD:
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=request_field)
-        else:
-            warnings.append(f"{reason}: {NOT_MIGRATED_NOTE}")
-    return tuple(warnings)
+        if is_hard:
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED, reason, field=request_field, reason=Reason.NODE_FULL
+            )
 
 
 def missing_labels_error(state: ClusterState, vm: VmRecord, node: str) -> str:
@@ -201,7 +192,7 @@ def placement_violation(state: ClusterState, vm: VmRecord) -> str:
 
     A violation does not trigger a migration.
     """
-    if vm.spec.placement == _UNCONSTRAINED:
+    if vm.spec.placement == _UNCONSTRAINED or vm.clone_target:
         return ""
     return missing_labels_error(state, vm, vm.node) or affinity.affinity_blocker(state, vm, vm.node)
 

@@ -57,6 +57,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     )
     draft = new_vm.draft_record(state, complete_request)
     # The clone is created on its source's node, because the disks are copied locally.
+    # `place_clone` then chooses the node on which the clone starts.
     creation = new_vm.plan_create(state, complete_request, draft, source.node)
     assert isinstance(creation.body, c.CreateVm)
     vm = creation.body.vm

@@ -112,8 +112,9 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     """
     if reason := pools.access_blocker(state, [draft.spec.pool], node_name):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.pool")
-    warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
-    warnings += check_replication(state, node_name, draft.spec.protect.copies)
+    if not desired.clone_of:  # A clone may leave this node before it starts.
+        placement.check_new_vm(state, draft, node_name)
+    warnings = check_replication(state, node_name, draft.spec.protect.copies)
     warnings += ha_warnings(state, draft.spec, node_name)
     warnings += slow_exit_warnings(state, draft.spec, node_name)
     if _lacks_preset_generation_id(state, desired):

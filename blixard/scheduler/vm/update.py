@@ -57,8 +57,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
       it.
     - `user_data`: the fingerprint of the spec's user-data.
     - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
-    - `excluded_nodes`: nodes that the scheduler must not choose; ignored if `on_node` or `clone_of`
-      determines the node.
+    - `excluded_nodes`: nodes that the scheduler must not choose; ignored for `on_node`.
     - `platform`: the platform of an existing VM from its next start; None for no change.
     - `new_tenant`: the tenant to transfer an existing VM to; '' for no transfer.
     - `explain`: report for each node why it was or was not chosen for a new VM.

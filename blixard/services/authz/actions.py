@@ -99,6 +99,9 @@ def _create_vm_actions(state: ClusterState, body: c.CreateVm, called: str) -> It
             yield Action(create_method, resource_of(state.volumes[name]))
     yield Action(called, resource_of(body.vm), implied=True)
     yield from _new_vm_actions(state, body.vm, create_method)
+    if body.vm.clone_target not in {UNSET, body.vm.node}:
+        on_target = replace(body.vm, node=body.vm.clone_target)
+        yield from _new_vm_actions(state, on_target, create_method)
 
 
 def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:

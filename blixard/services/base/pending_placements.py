@@ -93,7 +93,7 @@ def _placed_vm(state: ClusterState, body: c.Body) -> VmRecord | None:
     """Return the VM that a command places on a node, with `node` set to that node."""
     match body:
         case c.CreateVm() | c.ImportVm():
-            return body.vm
+            return replace(body.vm, node=body.vm.clone_target or body.vm.node)
         case c.BeginMigration() if (vm := state.vms.get(body.operation.vm)) is not None:
             return replace(vm, node=body.operation.target)
         case _:

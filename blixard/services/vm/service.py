@@ -88,6 +88,7 @@ class VmService:
             from_snapshot=request.from_snapshot,
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             tenant=ctx.new_vm_owner(request.name),
+            excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec, request.name),
         )
         warnings: tuple[str, ...] = ()
 
@@ -149,7 +150,7 @@ class VmService:
             home=request.on_node,
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             tenant=ctx.new_vm_owner(request.clone_of),
-            excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
+            excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec, request.clone_of),
             new_tenant=request.new_tenant,
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
@@ -166,7 +167,8 @@ class VmService:
                 node_ctx, record, _build_memo(planned), changed=planned.body is not None
             )
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
-                reply = replace(reply, planned=replace(views.vm(new, node_ctx.state), uuid=""))
+                view, node = views.vm(new, node_ctx.state), new.clone_target or new.node
+                reply = replace(reply, planned=replace(view, uuid="", node=node))
             return replace(reply, warnings=planned.warnings, nodes=planned.nodes)
         last_plan = VmPlan(body=None)
 

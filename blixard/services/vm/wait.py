@@ -15,6 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
+from blixard.scheduler.vm.clone_placement import waiting_message
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console import LineSearch, watch_directory
 from blixard.services.views import pending_changes
@@ -207,6 +208,7 @@ class _Waiter:
         """Return the error message for a timeout."""
         assert self.record is not None
         message = self.record.report.message if self._conditions else ""
+        message = waiting_message(self._node_ctx.state, self.record) or message
         return (
             f"VM {self._name} was {self.record.state.value} after {seconds:g} s, still waiting "
             f"for: {', '.join(self._unmet)}" + (f" ({message})" if message else "")

@@ -14,6 +14,7 @@ from rpds import HashTrieMap, HashTrieSet
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.replicated.records import VmRecord
+from blixard.state.indexes.node_load import clone_destination
 
 _UNCONSTRAINED = PlacementSpec()
 
@@ -44,6 +45,8 @@ def groups_of(vm: VmRecord) -> list[Group]:
 
 def nodes_of(vm: VmRecord, operations: Operations) -> set[str]:
     """Return the VM's node and, during a migration, the target node."""
+    if vm.clone_target:
+        return {clone_destination(vm, operations)}
     migration = None if vm.moving is UNSET else operations.get(vm.moving)
     return {vm.node} if migration is None else {vm.node, migration.target}
 

@@ -7,7 +7,7 @@ node (to which it returns after a drain).
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from operator import attrgetter
 from typing import NamedTuple, TypeAlias
 
@@ -49,7 +49,7 @@ _S = VmState
 _OFF = frozenset({_S.CREATING, _S.STOPPED, _S.FAILED, _S.DELETING})
 _LOAD_INPUTS = attrgetter(
     "node", "home", "moving", "power", "deleting", "settled", "report", "reverting_to",
-    "kept_snapshots", "spec.vcpus", "spec.memory_mib",
+    "kept_snapshots", "spec.vcpus", "spec.memory_mib", "clone_target",
 )  # fmt: skip
 """Extracts every field of a VM that `loads_of_vm` depends on."""
 
@@ -59,7 +59,7 @@ def is_on(vm: VmRecord, operations: Operations) -> bool:
     if vm.report.state not in _OFF:
         return True
     if vm.power is not Power.STOPPED and not vm.deleting:
-        if not vm.settled or vm.report.state is _S.CREATING:
+        if not vm.settled or vm.report.state is _S.CREATING or vm.clone_target:
             return True
         migration = None if vm.moving is UNSET else operations.get(vm.moving)
         # A RESTART migration stops the guest only while its files are copied, so the guest still
@@ -70,6 +70,9 @@ def is_on(vm: VmRecord, operations: Operations) -> bool:
 
 def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
     """Return the load that a VM causes, by node."""
+    if vm.clone_target:
+        load = _local_load(vm, on=is_on(vm, operations))
+        return {clone_destination(vm, operations): load._replace(incoming=HashTrieSet([vm.uuid]))}
     if vm.moving is UNSET and vm.home in {UNSET, vm.node} and vm.report.state is not _S.CREATING:
         return {vm.node: _local_load(vm, on=is_on(vm, operations))}  # The common case.
     migration = None if vm.moving is UNSET else operations.get(vm.moving)
@@ -87,6 +90,12 @@ def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
     for node in awaiting_files:
         loads[node] = loads[node]._replace(incoming=HashTrieSet([vm.uuid]))
     return loads
+
+
+def clone_destination(vm: VmRecord, operations: Mapping[str, OperationRecord]) -> str:
+    """Return the node on which a new clone will start. Any migration overrides its target."""
+    migration = None if vm.moving is UNSET else operations.get(vm.moving)
+    return (vm.clone_target or vm.node) if migration is None else migration.target
 
 
 def is_unchanged(old: VmRecord, new: VmRecord) -> bool:

@@ -43,7 +43,7 @@ from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import add, leftover_operation, put
-from blixard.state.vm import addresses, permits
+from blixard.state.vm import addresses, clone_targets, permits
 from blixard.state.vm.clones import pending_clone_blocker
 
 RuleResult = tuple[ClusterState, str]
@@ -350,7 +350,7 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
         if not old.ended and node in {old.source, old.target} and not has_left:
             state = fail_migration(state, old, f"{node} was removed from the cluster")
         state = _without_leftover(state, state.operations[old.id], node)
-    return state
+    return clone_targets.without_node(state, node)
 
 
 def fail_migration(state: ClusterState, operation: OperationRecord, reason: str) -> ClusterState:
@@ -422,6 +422,8 @@ def _end_operation(state: ClusterState, operation: OperationRecord) -> ClusterSt
     state = put(state, replace(operation, left_on=left_on or UNSET, arrived=UNSET, sending=UNSET))
     if vm is None or vm.moving != operation.id:
         return state
+    if vm.node == operation.target:
+        vm = clone_targets.as_placed(vm)
     return vm_table.put(state, replace(vm, moving=UNSET, revision=vm.revision + 1))
 
 

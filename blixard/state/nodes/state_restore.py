@@ -97,6 +97,7 @@ def _settled(vm: VmRecord) -> VmRecord:
         moving=UNSET,
         clone_of=UNSET,
         cloning=UNSET,
+        clone_target=UNSET,
         restoring=UNSET,
         handover=UNSET,
     )

@@ -154,13 +154,15 @@ def _exceeded_limits(
     vm, old = after.vms.get(uuid), before.vms.get(uuid)
     if vm is None:
         return
-    node = body.operation.target if isinstance(body, c.BeginMigration) else vm.node
+    node = (
+        body.operation.target if isinstance(body, c.BeginMigration) else vm.clone_target or vm.node
+    )
     old_usage = _vm_resources_on(before, old, node)
     new_usage = _vm_resources_on(after, vm, node)
     grown = {
         "memory": new_usage.memory_mib > old_usage.memory_mib,
         "vcpus": new_usage.vcpus > old_usage.vcpus,
-        "disk": old is None or node != old.node,
+        "disk": old is None or node not in {old.node, old.clone_target},
     }
     # Use the operations from `after`, because a new migration's record has the size of its
     # transfer.
@@ -186,7 +188,9 @@ def _vm_resources_on(state: ClusterState, vm: VmRecord | None, node: str) -> Tak
     if vm is None or not node_load.is_on(vm, state.operations):
         return Taken(0, 0)
     migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
-    on_node = node == vm.node or (migration is not None and node == migration.target)
+    on_node = node == (vm.clone_target or vm.node) or (
+        migration is not None and node == migration.target
+    )
     return taken_of_host(vm) if on_node else Taken(0, 0)
 
 

@@ -32,6 +32,7 @@ from blixard.state.pools.disks import after_new_request
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import (
     addresses,
+    clone_targets,
     clones,
     crashes,
     deletion_protection,
@@ -84,6 +85,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
     if vm.clone_of is UNSET and not vm.was_undeleted:  # Otherwise a disk determines the node.
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
+    vm = clone_targets.with_checked_target(state, command, vm)
     if (vm.report.power_generation and not vm.was_undeleted) or vm.deleting:
         raise Refused(Code.INVALID_ARGUMENT, "a new VM must be in its initial state")
     if command.level >= macs.UNIQUE_LEVEL:
@@ -187,6 +189,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         if body.home and body.home not in state.nodes:
             raise Refused(Code.CONFLICT, f"node {body.home} is not a member", field="on_node")
         changed = replace(changed, home=body.home or UNSET)
+        if body.home == vm.node and vm.moving is UNSET:
+            changed = clone_targets.as_placed(changed)
     if body.tenant is not UNSET and body.tenant != vm.owner:
         state, changed = tenant_transfer.transfer(state, changed, body.tenant)
     if state.last_network_number and (nics_changed or changed.owner != vm.owner):

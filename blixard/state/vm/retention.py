@@ -128,6 +128,7 @@ def _at_rest(vm: VmRecord, level: int) -> VmRecord:
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,
+        clone_target=UNSET,
         standbys=UNSET,
         recovery=UNSET,
         armed_epoch=UNSET,

@@ -10,9 +10,11 @@ import yaml
 from msgspec.structs import replace
 
 from blixard.model import requests as r
+from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementSpec, Verdict
 from blixard.model.replicated import commands as c
+from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
 
@@ -101,7 +103,8 @@ async def test_violated_rule_gives_a_warning_and_migrates_nothing(pair: InProces
     )
 
 
-async def test_clone_is_placed_on_the_node_of_its_source(pair: InProcessNode) -> None:
+async def test_clone_stays_if_its_inherited_rules_leave_no_node(pair: InProcessNode) -> None:
+    await pair.propose(c.CordonNode(node="n2"))
     await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=APART)
     await pair.wait("web1", WaitCondition.STOPPED)
     request = r.CloneVmRequest(name="web1", spec=VmSpec(name="web2"))
@@ -172,3 +175,22 @@ async def test_invalid_placement_names_its_field(
     with pytest.raises(BlixardError, match=expected_text) as refusal:
         await node.apply("web1", image="tiny", placement=placement)
     assert refusal.value.code is Code.INVALID_ARGUMENT
+
+
+async def test_policy_keeps_a_clone_off_a_node(pair: InProcessNode) -> None:
+    await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=APART)
+    await pair.wait("web1", WaitCondition.STOPPED)
+    request = r.ApplyVmRequest(spec=VmSpec(name="web2"), clone_of="web1", dry_run=True)
+
+    async def planned_node() -> str:
+        reply = await pair.call(
+            "VmService/ApplyVm", request, role=Role.OPERATOR, tenants=("default",)
+        )
+        return str(reply.planned.node)
+
+    assert await planned_node() == "n2"
+    text = (
+        'forbid (principal, action, resource) when { resource has node && resource.node == "n2" };'
+    )
+    await pair.call("PolicyService/SetPolicy", SetPolicyRequest(name="not-n2", text=text))
+    assert await planned_node() == "n1"

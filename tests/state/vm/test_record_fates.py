@@ -121,6 +121,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "drill": (DrillOrigin(operation="d", name="db"), KEPT, REFUSED, REFUSED, REFUSED),
     "ceph_clients": (CephClients(epoch=0), KEPT, RESET, RESET, KEPT),
     "recent_backups": ((RecentBackup("b", "s", 1),), KEPT, KEPT, RESET, KEPT),
+    "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {

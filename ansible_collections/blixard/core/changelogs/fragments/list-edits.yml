@@ -5,6 +5,7 @@ minor_changes:
   - blixard_security_group - add ``purge_*`` and ``remove_*`` options for rules and allowed addresses.
   - blixard_security_group - accept rules as ``blixard_security_group_info`` returns them.
 bugfixes:
+  - blixard_vm, blixard_vms - clones follow ``placement``, and spread like new VMs on shared pools.
   - modules - warn if an empty ``endpoint`` or ``token`` falls back to the environment, and fail such a deletion.
   - modules - fail a deletion if an option that limits it, such as ``tenant`` or ``uuid``, has no value.
   - blixard_vms - limit ``purge`` to the tenants that the task names, and name the deleted and the spared VMs.

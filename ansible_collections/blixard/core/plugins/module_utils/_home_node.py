@@ -27,6 +27,8 @@ def migrate_home(client, params, check_mode, result):
     # A cluster without home node support has already rejected the task if the VM is on another node.
     if home in (None, NO_HOME) or not vm or "home" not in vm or vm["node"] in ("", home):
         return
+    if "migrate to " + home in result["actions"]:  # the cluster itself migrates a new clone
+        return
     name = vm["spec"]["name"]
     why = _migration_blocker(client, name, home)
     if not why:

@@ -66,6 +66,8 @@ class Clone(Step):
             power=Power.STOPPED,
             from_snapshot=self.snapshot,
         )
+        # A clone on a shared pool may still have to migrate to its node.
+        cluster.client.wait_vm(self.name, [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
         cluster.learn_volume_names(self.name, self._disks(model))
 
     def apply(self, model: Model) -> None:
