@@ -162,7 +162,7 @@ WITHOUT_A_MODULE = {
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
-        "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs BuildUserData ResyncState "
+        "ListAllowedActions ListVmEvents ListBackupJobs BuildUserData ResyncState "
         "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook SendTestNotification"
     ),
 }
