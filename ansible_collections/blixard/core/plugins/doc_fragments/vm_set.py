@@ -314,6 +314,8 @@ options:
             settings, but cannot select another image or a smaller disk.
           - A running source keeps running, and its disks are copied as of a single point in time. A stopped
             source cannot start until the copy is complete. Increase O(wait_timeout) for large disks.
+          - The clone starts on a node that O(vms[].placement) allows. On a shared pool, clones spread
+            like new VMs. Other clones stay on the source's node if they may. Added in version 0.17.0.
           - Volumes are named after the clone. For the clone V(web2) of V(web1), the volume V(data) is
             copied to V(data-web2), and V(web1-data) to V(web2-data). With O(vms[].disks), only the listed
             copies are created.
