@@ -73,6 +73,10 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
             "Takes effect when the host joins a cluster."
         ),
     ] = False
+    ignored_checks: Annotated[
+        tuple[str, ...],
+        _meta("Checks of blixard doctor, such as scratch, that the list of problems omits."),
+    ] = ()
 
 
 class Grpc(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,12 @@ from blixard.aiokit.blocking import in_thread
 from blixard.config.settings import Tls
 from blixard.model.errors import BlixardError
 from blixard.security import operator_certificate
-from blixard.security.operator_certificate import OperatorCertificate, covers, dns_names
+from blixard.security.operator_certificate import (
+    CertificateStatus,
+    OperatorCertificate,
+    covers,
+    dns_names,
+)
 from blixard.security.pki import NodeCredentials, client_verifying_context, server_ssl_context
 from blixard.security.tls import load_pems
 from blixard.transport.client_hello import is_from_browser
@@ -50,6 +55,11 @@ class HttpsContexts:
     def select(self, client_hello: bytes) -> ssl.SSLContext:
         """Return the context for a connection, given its first bytes."""
         return self._for_browsers if is_from_browser(client_hello) else self._for_programs
+
+    def browser_certificate(self) -> CertificateStatus:
+        """Return the status of the operator's certificate."""
+        expires_at = self._operator[0].not_after.timestamp() if self._operator else 0
+        return CertificateStatus(expires_at_ms=int(expires_at * 1000), error=self._problem)
 
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present the node's renewed certificate on new connections."""

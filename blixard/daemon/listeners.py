@@ -12,6 +12,7 @@ from blixard.config.settings import Settings
 from blixard.daemon.host import facts as host
 from blixard.daemon.https_contexts import HttpsContexts
 from blixard.observability.metrics import Metrics
+from blixard.security.operator_certificate import CertificateStatus
 from blixard.security.pki import NodeCredentials
 from blixard.services.access.sign_in import SignIn
 from blixard.services.base.call import Dispatcher
@@ -98,6 +99,11 @@ class Listeners:
         if udp is not None and self._settings.transport.serves_quic:
             self._quic = self.new_quic_listener(admission, serve_stream)
             self.addresses["quic"] = self._quic.open(credentials, udp)
+
+    def browser_certificate(self) -> CertificateStatus:
+        """Return the status of the certificate in ``tls.certificate_file``."""
+        contexts = self._https_contexts
+        return contexts.browser_certificate() if contexts else CertificateStatus()
 
     def serve_sign_in(self, service: SignIn) -> None:
         """Start serving the calls with which browsers sign in."""

@@ -12,6 +12,7 @@ import structlog
 
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.supervision import ContainedError
 from blixard.config.settings import Settings
 from blixard.consensus.fatal import exit_process
 from blixard.consensus.ports import Consensus
@@ -40,8 +41,12 @@ STOPPING = "stopping"
 def exit_on_crash(error: BaseException) -> None:
     """Exit after an unexpected exception in a background task, so that systemd restarts blixardd.
 
-    Guests are not affected. A daemon that continued without the task would fail silently.
+    Guests are not affected. A daemon that continued without the task would fail silently. A
+    `ContainedError` is only logged, because its task tries again.
     """
+    if isinstance(error, ContainedError):
+        _log.error("internal error, trying again", task=error.task, exc_info=error.__cause__)
+        return
     _log.critical("background task crashed", exc_info=error)
     exit_process(f"a background task crashed: {error!r}")
 
@@ -68,7 +73,7 @@ class Node:
         on_failure: Callable[[BaseException], None] = exit_on_crash,
     ) -> None:
         self.settings = settings
-        self.on_failure = on_failure
+        self._on_failure = on_failure
         self.not_ready_reason = "starting"
         self.data_dir = Path(settings.node.data_dir)
         self.metrics = Metrics(version=__version__, node=settings.node.name)
@@ -94,6 +99,12 @@ class Node:
             propose=self.propose,
             on_failure=on_failure,
         )
+
+    def on_failure(self, error: BaseException) -> None:
+        """Handle an unexpected exception in a background task."""
+        if isinstance(error, ContainedError):
+            self.metrics.internal_errors.record(error.task)
+        self._on_failure(error)
 
     @property
     def state(self) -> ClusterState:

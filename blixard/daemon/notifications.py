@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from importlib import import_module
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.consensus.raft.membership import Membership
 from blixard.daemon.node import Node
 from blixard.model.problem import Problem
@@ -42,7 +43,9 @@ class NotificationLoops:
 
     def start(self) -> None:
         """Start to wait for a target. The consensus engine must have started."""
-        self._task = spawn(self._run(), name="notifications", on_failure=self._node.on_failure)
+        self._task = spawn_restarting(
+            self._run, name="notifications", on_failure=self._node.on_failure
+        )
 
     async def close(self) -> None:
         """Stop the loops. The next leader repeats a delivery that was in progress."""

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.consensus.raft.membership import Membership
 from blixard.daemon.backup.stores import (
     make_backup_stores,
@@ -24,6 +24,7 @@ from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
+from blixard.daemon.host.monitor import HostMonitor
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
@@ -38,6 +39,7 @@ from blixard.daemon.telemetry.gauges import (
     update_replication_gauges,
     update_schedule_gauges,
     update_state_gauges,
+    update_token_gauges,
 )
 from blixard.daemon.telemetry.usage import update_usage_metrics
 from blixard.daemon.vm.loops import VmLoops
@@ -59,6 +61,7 @@ from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
+from blixard.security.operator_certificate import CertificateStatus
 from blixard.security.rate_limit import RateLimiter
 from blixard.security.secretbox import SecretBox, open_box
 from blixard.services.backup.drill_loop import DrillLoop
@@ -130,6 +133,7 @@ class NodeRuntime:
         cluster_switch: ClusterSwitch,
         is_witness: bool = False,
         ui_urls: Callable[[], UiUrls] = UiUrls,
+        browser_certificate: Callable[[], CertificateStatus] = CertificateStatus,
     ) -> None:
         self._is_witness = is_witness
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
@@ -154,6 +158,7 @@ class NodeRuntime:
         image_replicas = ImageReplicas(replica_ports)
         backups = make_backup_stores(settings, state, on_failure)
         self._cleanup.push_async_callback(backups.close)
+        self._host_monitor = HostMonitor(node, backups, browser_certificate)
         usage_ports = UsagePorts(
             node=name,
             data_dir=node.data_dir,
@@ -177,6 +182,7 @@ class NodeRuntime:
             backups=backups,
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
+            host_observations=self._host_monitor.observations,
             cluster_ports=ClusterPorts(
                 membership=membership,
                 incarnation=node.engine.identity.incarnation,
@@ -347,7 +353,8 @@ class NodeRuntime:
         scrub = make_scrubber(
             node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all
         )
-        scrubs.append(spawn(scrub.run(), name="scrub", on_failure=node.on_failure))
+        scrubs.append(spawn_restarting(scrub.run, name="image scrub", on_failure=node.on_failure))
+        self._host_monitor.start(backend)
         self._image_loop.start()
         self._offsite_loop.start()
         self._findings_loop.start()
@@ -373,6 +380,7 @@ class NodeRuntime:
                 self._schedule_loop,
                 self._drill_loop,
                 self.health_loop,
+                self._host_monitor,
                 self._notification_loops,
             ):
                 stack.push_async_callback(loop.close)
@@ -398,6 +406,8 @@ class NodeRuntime:
         self._update_gauges()
         metrics.state_checked_index.set(max((d.index for d in node.machine.digests), default=0))
         update_backup_store_gauges(metrics, node_ctx.backups)
+        self._host_monitor.update_gauges()
+        update_token_gauges(metrics, node.state, node_ctx.now_ms())
         update_notification_gauges(metrics.notifications, node.state.notifications)
         update_offsite_gauges(metrics, node.state, node_ctx.now_ms())
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())

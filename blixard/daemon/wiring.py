@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import spawn
 from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
@@ -181,6 +182,7 @@ class Daemon:
             cluster_switch=self._cluster_switch_port,
             is_witness=is_witness,
             ui_urls=lambda: ui_urls(self.settings, self.addresses["https"], peers.address),
+            browser_certificate=self._listeners.browser_certificate,
         )
         self._stop_first.callback(runtime.pipeline.shutdown.stop)
         peers.on_address_change.append(runtime.cluster_loops.members.set_address)
@@ -200,8 +202,8 @@ class Daemon:
     def _start_tasks(self, runtime: NodeRuntime) -> None:
         """Start the background tasks that run once the node is ready."""
         on_failure = self._node.on_failure
-        work = remove_leftovers_periodically(runtime.node_ctx)
-        task = spawn(work, name="leftovers of restores", on_failure=on_failure)
+        clean_up = partial(remove_leftovers_periodically, runtime.node_ctx)
+        task = spawn_restarting(clean_up, name="leftovers of restores", on_failure=on_failure)
         self._stop_first.callback(task.cancel)
         # `watch_role` restarts the daemon when this node's role changes to or from agent (a node
         # that is neither a Raft voter nor a learner). With etcd no restart is needed, because nodes

@@ -17,6 +17,10 @@ VXLAN_OVERHEAD = {4: 50, 6: 70}
 """The bytes that VXLAN adds to each packet, by the IP version that connects the hosts."""
 _VNI_BASE = 6_000_000
 """Keeps Blixard's VNIs away from the small numbers that administrators choose for other VXLANs."""
+PROBE_VNI = _VNI_BASE
+"""The VNI of the probes between nodes. Networks are numbered from 1."""
+SMALL_PROBE_MTU = 68
+"""The size of the probe that fits through every path."""
 
 
 class NetworkKind(StrEnum):

@@ -6,6 +6,25 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+INTERNAL_ERROR_MINUTES = 15
+"""How long an internal error stays in the list."""
+HOST_CHECKS = (
+    "autostart",
+    "guest-exit",
+    "guest-logs",
+    "hook",
+    "kvm-device",
+    "libvirt-guests",
+    "migration",
+    "oidc",
+    "qemu",
+    "qemu-img",
+    "scratch",
+    "socket",
+    "watchdog",
+)
+"""The checks of ``blixard doctor`` whose findings become the problem ``host_check_failed``."""
+
 
 class Severity(StrEnum):
     """How urgent a problem is. The most urgent severity comes first."""
@@ -26,17 +45,23 @@ class ProblemKind(StrEnum):
     NODE_UNREACHABLE = "node_unreachable"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"
+    INTERNAL_ERROR = "internal_error"
     RESTORE_PAUSE = "restore_pause"
     RELAY_UNREACHABLE = "relay_unreachable"
     QUORUM_AT_RISK = "quorum_at_risk"
     QUORUM_DEPENDS_ON_RELAY = "quorum_depends_on_relay"
     CERTIFICATE_EXPIRING = "certificate_expiring"
+    BROWSER_CERTIFICATE_AT_RISK = "browser_certificate_at_risk"
+    TOKEN_EXPIRING = "token_expiring"  # noqa: S105 - not a secret
     CLOCK_SKEW = "clock_skew"
     NODE_DISK_LOW = "node_disk_low"
     NODE_MEMORY_LOW = "node_memory_low"
+    HOST_CHECK_FAILED = "host_check_failed"
+    BMC_UNVERIFIED = "bmc_unverified"
     NODE_BELOW_BASELINE = "node_below_baseline"
     NODE_CORDONED = "node_cordoned"
     NETWORK_UNAVAILABLE = "network_unavailable"
+    NETWORK_PATH_DOWN = "network_path_down"
     POOL_UNAVAILABLE = "pool_unavailable"
     POOL_UNSAFE_FOR_HA = "pool_unsafe_for_ha"
     POOL_DEGRADED = "pool_degraded"
@@ -53,14 +78,20 @@ class ProblemKind(StrEnum):
     HA_VM_DOWN = "ha_vm_down"
     VM_DOWN = "vm_down"
     VM_UNREACHABLE = "vm_unreachable"
+    VM_NIC_DISCONNECTED = "vm_nic_disconnected"
+    VM_CRASH_LOOP = "vm_crash_loop"
     REPLICA_DAMAGED = "replica_damaged"
     REPLICATION_LAGGING = "replication_lagging"
     HA_VM_UNPROTECTED = "ha_vm_unprotected"
     VOLUME_DETACHED = "volume_detached"
+    PLACEMENT_VIOLATED = "placement_violated"
     VM_DELETION_WAITING = "vm_deletion_waiting"
     VM_CHANGE_FAILED = "vm_change_failed"
     VM_RESTART_REQUIRED = "vm_restart_required"
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"
+    BACKUP_STORE_UNAVAILABLE = "backup_store_unavailable"
+    BACKUP_STORE_SPACE_LOW = "backup_store_space_low"
+    BACKUP_STORE_DAMAGED = "backup_store_damaged"
     BACKUP_DAMAGED = "backup_damaged"
     BACKUP_FAILING = "backup_failing"
     SCHEDULE_EMPTY = "schedule_empty"

@@ -20,6 +20,7 @@ PROGRAM_TIMEOUT_SECONDS = 60.0
 FILE_BYTES_MAX = 512 * 1024
 """Keeps all files of a node within one message between nodes."""
 
+_DOCTOR_TIMEOUT_SECONDS = 120.0
 _EXIT_TIMEOUT_SECONDS = 5.0
 _JOURNALCTL = ("journalctl", "--no-pager", "--utc", "--output=short-iso-precise", "--lines=2000")
 _JOURNALS = {
@@ -64,17 +65,31 @@ async def collect_host(endpoint: str | None, settings: str = "") -> Diagnostics:
     """
     collected = Diagnostics()
     collected.add("versions.txt", await asyncio.to_thread(_versions))
+    doctor = _doctor_command(endpoint, settings)
+    await asyncio.gather(
+        collected.add_output("doctor.txt", *doctor, stdin=settings),
+        *(collected.add_output(name, *_JOURNALCTL, *match) for name, match in _JOURNALS.items()),
+    )
+    return collected
+
+
+async def doctor_json(endpoint: str, settings: str) -> str:
+    """Return the output of ``blixard doctor --output json``. See `collect_host`.
+
+    :raises OSError: if doctor gives no output in time.
+    """
+    async with asyncio.timeout(_DOCTOR_TIMEOUT_SECONDS):
+        return await _output_of((*_doctor_command(endpoint, settings), "--output=json"), settings)
+
+
+def _doctor_command(endpoint: str | None, settings: str) -> list[str]:
     # The checks run in their own process, which can be killed if libvirt or a mount hangs.
     doctor = [sys.executable, "-P", "-m", "blixard.cli", "doctor", "--no-probe"]
     if endpoint:
         doctor += ["--endpoint", endpoint]
     if settings:
         doctor += ["--config", "/dev/stdin"]
-    await asyncio.gather(
-        collected.add_output("doctor.txt", *doctor, stdin=settings),
-        *(collected.add_output(name, *_JOURNALCTL, *match) for name, match in _JOURNALS.items()),
-    )
-    return collected
+    return doctor
 
 
 async def _output_of(command: tuple[str, ...], stdin: str) -> str:

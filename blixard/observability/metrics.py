@@ -33,6 +33,7 @@ from blixard.observability.balancing_metrics import BalancingMetrics
 from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
+from blixard.observability.internal_errors import InternalErrors
 from blixard.observability.lease_metrics import LeaseMetrics
 from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.observability.offsite_metrics import OffsiteMetrics
@@ -116,6 +117,14 @@ class Metrics:
         self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
+        self.internal_errors = InternalErrors(self.registry)
+        self.token_expiry = Gauge(
+            "blixard_token_end_timestamp_seconds",
+            "Unix time at which a token or client certificate with a lifetime of over 7 days "
+            "expires.",
+            ("id",),
+            registry=self.registry,
+        )
         self.notifications = NotificationMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
@@ -153,6 +162,8 @@ class Metrics:
         """
         self._requests(transport, service, method, code).inc()
         self._request_seconds(transport, service, method).observe(seconds)
+        if code == "internal":
+            self.internal_errors.record(f"{service}/{method}")
 
     def count_proposal(self, code: str) -> None:
         """Count one proposal.
@@ -311,7 +322,7 @@ class NodeMetrics:
         )
         self.certificate_expiry = gauge(
             "blixard_certificate_end_timestamp_seconds",
-            "Unix time at which this node's certificate or the CA certificate expires.",
+            "Unix time at which a certificate expires: node, ca or browser.",
             ("certificate",),
         )
         self.clock_offset = gauge(

@@ -30,6 +30,14 @@ class OperatorCertificate:
     not_after: datetime
 
 
+@dataclass(frozen=True, kw_only=True)
+class CertificateStatus:
+    """When the certificate in use expires (0 without one), and why its files failed to load."""
+
+    expires_at_ms: int = 0
+    error: str = ""
+
+
 def load(certificate_file: str, key_file: str) -> OperatorCertificate:
     """Read and check the two files. Blocking.
 

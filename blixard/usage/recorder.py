@@ -19,7 +19,8 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.call_threads import CallThreads
-from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait_all
 from blixard.hypervisor.contract.usage import UsageBackend, UsageCounters
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.usage import (
@@ -87,8 +88,10 @@ class UsageRecorder:
         # The backlog is empty, so this call only measures the data directory's disk space.
         self._history_thread.submit(self._write_backlog)
         self._tasks = [
-            spawn(self._sample_periodically(), name="usage", on_failure=self._on_failure),
-            spawn(self._clean_periodically(), name="usage cleanup", on_failure=self._on_failure),
+            spawn_restarting(self._sample_periodically, name="usage", on_failure=self._on_failure),
+            spawn_restarting(
+                self._clean_periodically, name="usage cleanup", on_failure=self._on_failure
+            ),
         ]
 
     def sample_guests_of(self, backend: UsageBackend) -> None:

@@ -150,6 +150,11 @@ class StorePath:
         """Return the free space of the file system; None if it does not report any size."""
         return next(iter(self._call(Operation.FREE_BYTES).numbers), None)
 
+    def space(self) -> tuple[int, int]:
+        """Return the free and the total bytes of the file system; zeros if it reports no size."""
+        free, size = self._call(Operation.FREE_BYTES).numbers or (0, 0)
+        return free, size
+
     def open(self) -> StoreFile:
         """Open a regular file for reading.
 

@@ -82,7 +82,8 @@ def _execute_query(request: Request, path: Path) -> Reply:
             return Reply([status.st_size, int(status.st_mtime), status.st_mode])
         case _:
             space = os.statvfs(path)
-            return Reply([space.f_bavail * space.f_frsize] if space.f_blocks else [])
+            blocks = (space.f_bavail, space.f_blocks) if space.f_blocks else ()
+            return Reply([count * space.f_frsize for count in blocks])
 
 
 def _execute_change(request: Request, path: Path) -> None:

@@ -14,7 +14,7 @@ from blixard.cli.base.tables import pairs, table
 from blixard.model.base import Value
 from blixard.model.cluster import Node
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.network import Network, NetworkSpec
+from blixard.model.network import VXLAN_PORT, Network, NetworkSpec
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK
 
 _KINDS = {USER_NETWORK: "built in: out only", NAT_NETWORK: "built in: NAT of the node"}
@@ -89,7 +89,7 @@ async def create(
 ) -> None:
     """Create a VXLAN network, or a network on a bridge.
 
-    VXLAN traffic between the hosts is not encrypted.
+    VXLAN needs UDP port 4789 between the hosts, and its traffic is not encrypted.
 
     Examples:
         blixard network create backend --subnet 10.20.0.0/24 --tenant team-a
@@ -100,6 +100,11 @@ async def create(
     )
     reply = await session.client.set_network(NetworkSpec(name=name, **given), create_only=True)
     session.show_result(reply.network or {}, f"{name} is created")
+    if not bridge:
+        session.print_note(
+            f"VXLAN needs UDP port {VXLAN_PORT} between the hosts. 'blixard status' reports a "
+            "blocked path after about a minute"
+        )
 
 
 @command("network update")

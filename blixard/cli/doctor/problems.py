@@ -21,7 +21,12 @@ _CHECK_NAMES: dict[str, str] = {
 
 def check_problems(facts: Facts) -> Iterator[Finding]:
     """Report the problems. Only a missing quorum keeps this node from working."""
-    problems = [found for found in facts.daemon.problems if found.severity is not Severity.INFO]
+    # A failed host check would only repeat an earlier finding of doctor itself.
+    problems = [
+        found
+        for found in facts.daemon.problems
+        if found.severity is not Severity.INFO and found.kind != ProblemKind.HOST_CHECK_FAILED
+    ]
     for problem in problems:
         if check := _CHECK_NAMES.get(problem.kind):
             yield Finding(

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.backups.scrub import Scrubber
 from blixard.backups.stores import BackupStores
 from blixard.config.settings import Settings
@@ -46,14 +46,14 @@ def start_scrubs(
     The caller cancels the tasks.
     """
     return [
-        spawn(
+        spawn_restarting(
             Scrubber(
                 stores,
                 name,
                 interval_ms=settings.backup.scrub_interval_hours * 3_600_000,
                 bytes_per_second=settings.backup.scrub_rate_mib * MIB,
                 now_ms=now_ms,
-            ).run(),
+            ).run,
             name=f"scrub backup store {name}",
             on_failure=on_failure,
         )

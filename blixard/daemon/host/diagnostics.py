@@ -9,7 +9,7 @@ import msgspec
 
 from blixard.config.keys import KEYS, to_toml
 from blixard.config.settings import Settings
-from blixard.observability.diagnostics import Diagnostics, collect_host
+from blixard.observability.diagnostics import Diagnostics, collect_host, doctor_json
 from blixard.observability.logging import recent_log
 from blixard.observability.redaction import redact
 
@@ -31,6 +31,11 @@ class DiagnosticsCollector:
         collected.add("settings.toml", _as_toml(redacted))
         await asyncio.to_thread(collected.add, "daemon.log", recent_log())
         return collected
+
+    async def run_doctor(self) -> str:
+        """Return doctor's findings for the daemon's settings, as JSON."""
+        endpoint = f"unix://{self._settings.transport.http.unix_socket}"
+        return await doctor_json(endpoint, _as_toml(_changed_settings(self._settings)))
 
 
 def _changed_settings(settings: Settings) -> dict[str, object]:

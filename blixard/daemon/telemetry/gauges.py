@@ -23,6 +23,7 @@ from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.scheduler.backup import due as due_backups
 from blixard.services.base.ports import Certificates
 from blixard.services.cluster.certificates import certificate_reply
+from blixard.services.problems.credentials import monitored_tokens
 from blixard.services.views.ha import host_losses
 from blixard.services.views.replication import is_lagging, replication_lag_seconds
 from blixard.state.backup.coverage import backup_coverage
@@ -119,6 +120,13 @@ def update_balancing_gauges(
     last_hour = balancing.migrations_within(state, balancing.HOUR_MS, clocks.age_ms(state.age_ms))
     metrics.balancing.moves_last_hour.set(len(last_hour))
     metrics.balancing.set_evaluation(evaluation or LoadEvaluation())
+
+
+def update_token_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
+    """Update the expiry of tokens. Their names are no labels, because few roles may list tokens."""
+    metrics.token_expiry.clear()
+    for token in monitored_tokens(state, now_ms):
+        metrics.token_expiry.labels(token.id).set(token.expires_at_ms / 1000)
 
 
 def update_health_gauges(metrics: Metrics, health: NodeHealth) -> None:

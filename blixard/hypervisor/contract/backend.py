@@ -438,6 +438,12 @@ class Backend(
     async def unavailable_networks(self) -> dict[str, str]:
         """Return ``CAUSE: REMEDY`` for each configured or cluster network that cannot work here."""
 
+    async def reattach_taps(self) -> dict[str, str]:
+        """Attach the tap devices of running guests that have lost their bridge.
+
+        :returns: the cause for each guest that stays disconnected, by UUID.
+        """
+
     def set_fenced(self, uuids: frozenset[str]) -> None:
         """Set the guests that the guard (the self-fencing service) has frozen.
 

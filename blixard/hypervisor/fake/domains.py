@@ -137,6 +137,9 @@ class FakeDomains:
             if bridge and not self.faults.has_bridge(bridge)
         }
 
+    async def reattach_taps(self) -> dict[str, str]:
+        return {}  # fake guests have no tap devices
+
     async def observe(self, uuid: str) -> Observation | None:
         self._begin_call("observe", check_uuid(uuid))
         record = self._records.get(uuid)

@@ -190,6 +190,7 @@ class LibvirtBackend:
         self.set_dns_names = host.set_dns_names
         self.sync_networks = host.sync_networks
         self.unavailable_networks = host.unavailable_networks
+        self.reattach_taps = host.reattach_taps
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign
         self.read_tpm_state = adoption.read_tpm_state

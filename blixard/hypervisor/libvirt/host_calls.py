@@ -16,8 +16,10 @@ from blixard.hypervisor.libvirt.host import host_cpu
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
+from blixard.hypervisor.libvirt.networks.reattach import reattach_taps
 from blixard.hypervisor.networks.availability import unavailable_networks
 from blixard.hypervisor.networks.table import NetworkTable
+from blixard.hypervisor.networks.taps import detached_taps
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,12 @@ class HostCalls:
 
     async def unavailable_networks(self) -> dict[str, str]:
         return await in_thread(partial(unavailable_networks, self.networks))
+
+    async def reattach_taps(self) -> dict[str, str]:
+        if not (detached := await in_thread(detached_taps)):
+            return {}
+        reattach = partial(reattach_taps, detached=detached, owner=self.client.owner)
+        return await self.client.guest_pool.call("attach the tap devices", reattach)
 
     async def set_dns_names(self, names: Mapping[str, str]) -> None:
         check_dns_names(names)

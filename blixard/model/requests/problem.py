@@ -33,6 +33,28 @@ class GetNodeObservationsRequest(Value, frozen=True):
     pass
 
 
+class FailedCheck(Value, frozen=True):
+    """A finding of ``blixard doctor``."""
+
+    name: str = ""
+    message: str = ""
+    remedy: str = ""
+
+
+class StoreCondition(Value, frozen=True):
+    """Why a node cannot read a backup store, or else the store's space. An unknown size is 0."""
+
+    name: str = ""
+    error: str = ""
+    free_bytes: int = 0
+    size_bytes: int = 0
+
+    @property
+    def is_low(self) -> bool:
+        """Whether less than a tenth of the space, or less than 1 GiB, is free."""
+        return self.size_bytes > 0 and self.free_bytes < max(self.size_bytes // 10, 1 << 30)
+
+
 class NodeObservations(Value, frozen=True):
     """What a node knows about itself beyond the replicated state. A time is 0 if it is unknown.
 
@@ -43,6 +65,12 @@ class NodeObservations(Value, frozen=True):
     :param misplaced_guests: those of the `misplaced_domains` that are running.
     :param orphaned_disks: ``POOL/UUID`` of each disk without a record in a shared pool.
     :param backup_key_errors: why the node's key does not open a backup store, by store.
+    :param is_incomplete: the daemon has just started, and some checks have no result yet.
+    :param internal_errors: the tasks and methods that have recently had an unexpected error.
+    :param damaged_stores: the backup stores that have damaged pack files.
+    :param vxlan_lost_mtus: for each node that this node has been probing for a while, the smallest
+        MTU at which that node's probes do not arrive here; 0 if all probes arrive.
+    :param disconnected_guests: why a guest's tap device has no bridge, by the VM's UUID.
     """
 
     not_ready_reason: str = ""
@@ -59,6 +87,15 @@ class NodeObservations(Value, frozen=True):
     misplaced_domains: tuple[str, ...] = ()
     misplaced_guests: tuple[str, ...] = ()
     orphaned_disks: tuple[str, ...] = ()
+    is_incomplete: bool = False
+    internal_errors: tuple[str, ...] = ()
+    failed_checks: tuple[FailedCheck, ...] = ()
+    stores: tuple[StoreCondition, ...] = ()
+    damaged_stores: tuple[str, ...] = ()
+    browser_certificate_expires_at_ms: int = 0
+    browser_certificate_error: str = ""
+    vxlan_lost_mtus: dict[str, int] = {}
+    disconnected_guests: dict[str, str] = {}
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait_all
 from blixard.backups.catalog import save_recorded_findings
 from blixard.model.errors import BlixardError
 from blixard.reconcile.backup.ports import BackupPorts
@@ -38,7 +40,9 @@ class FindingsLoop:
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
         self._tasks = {
-            spawn(self._run(store), name="backup findings", on_failure=self._on_failure)
+            spawn_restarting(
+                partial(self._run, store), name="backup findings", on_failure=self._on_failure
+            )
             for store in self._ports.stores.paths
         }
 

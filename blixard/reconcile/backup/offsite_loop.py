@@ -12,6 +12,7 @@ from contextlib import suppress
 
 import structlog
 
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all, cancel_and_wait_all, spawn
 from blixard.model.errors import BlixardError
 from blixard.model.offsite import BeginOffsiteRun, EndOffsiteRun, OffsiteCopyRecord
@@ -43,8 +44,10 @@ class OffsiteLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        for work in (self._watch_state(), self._run()):
-            self._tasks.append(spawn(work, name="off-site copies", on_failure=self._on_failure))
+        for work in (self._watch_state, self._run):
+            self._tasks.append(
+                spawn_restarting(work, name="off-site copies", on_failure=self._on_failure)
+            )
 
     async def close(self) -> None:
         """Cancel the runs. The daemon's next start reports them as failed, and retries them."""

@@ -16,6 +16,7 @@ from typing import Any
 
 import structlog
 
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.config.time_zones import zone_or_utc
 from blixard.model.errors import BlixardError, Code
@@ -83,8 +84,10 @@ class ScheduleLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started and the backend must be open."""
-        for work in (self._watch_state(), self._run()):
-            self._tasks.append(spawn(work, name="schedules", on_failure=self._on_failure))
+        for work in (self._watch_state, self._run):
+            self._tasks.append(
+                spawn_restarting(work, name="schedules", on_failure=self._on_failure)
+            )
 
     async def close(self) -> None:
         """Cancel the running backups. The daemon's next start retries them."""

@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait_all
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState, StateDigest
 from blixard.reconcile.cluster.member_loop import MemberPorts
@@ -38,8 +39,8 @@ class StateCheckLoop:
 
     def start(self) -> None:
         """Start the loop; the consensus engine must have started."""
-        for work in (self._propose_checks(), self._hash_states()):
-            self._tasks.add(spawn(work, name="state check", on_failure=self._on_failure))
+        for work in (self._propose_checks, self._hash_states):
+            self._tasks.add(spawn_restarting(work, name="state check", on_failure=self._on_failure))
 
     async def close(self) -> None:
         """Stop the loop."""

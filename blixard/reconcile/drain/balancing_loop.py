@@ -15,7 +15,8 @@ from dataclasses import dataclass
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model.balancing import BalancingMigration, LoadEvaluation
 from blixard.model.errors import BlixardError
 from blixard.model.placement import BalanceMode
@@ -59,7 +60,7 @@ class BalancingLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        self._task = spawn(self._run(), name="load balancing", on_failure=self._on_failure)
+        self._task = spawn_restarting(self._run, name="load balancing", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop the loop. A migration that has started continues."""

@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.bmc import controller
 from blixard.model.errors import BlixardError
@@ -59,8 +60,10 @@ class BmcCheckLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        for work in (self._watch_state(), self._run()):
-            self._tasks.append(spawn(work, name="BMC checks", on_failure=self._on_failure))
+        for work in (self._watch_state, self._run):
+            self._tasks.append(
+                spawn_restarting(work, name="BMC checks", on_failure=self._on_failure)
+            )
 
     async def close(self) -> None:
         """Stop the loop, and cancel the checks in progress."""

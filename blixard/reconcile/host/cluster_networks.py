@@ -67,13 +67,7 @@ class ClusterNetworkView:
     def _build(self, state: ClusterState) -> ClusterNetworks:
         if not state.last_network_number:
             return ClusterNetworks(cluster_id=state.cluster_id)
-        hosts = {
-            member.name: member.address.rpartition(":")[0].strip("[]")
-            for member in state.members.values()
-            if member.address
-            and not member.is_witness
-            and have_direct_path(state, self._node, member.name)
-        }
+        hosts = tunnel_hosts(state, self._node)
         own_host = hosts.pop(self._node, "")
         reservations: dict[str, list[Reservation]] = defaultdict(list)
         nodes: dict[str, set[str]] = defaultdict(set)
@@ -98,6 +92,15 @@ class ClusterNetworkView:
             own_host=own_host,
             trusted_hosts=tuple(sorted(hosts.values())),
         )
+
+
+def tunnel_hosts(state: ClusterState, node: str) -> dict[str, str]:
+    """Return the address or name of `node`, and of each node that its tunnels can reach."""
+    return {
+        member.name: member.address.rpartition(":")[0].strip("[]")
+        for member in state.members.values()
+        if member.address and not member.is_witness and have_direct_path(state, node, member.name)
+    }
 
 
 def _attachment(state: ClusterState, vm: VmRecord | None) -> _Attachment | None:

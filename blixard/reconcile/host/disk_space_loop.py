@@ -18,7 +18,8 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.aiokit.watermark import Watch
 from blixard.hypervisor.host.layout import Layout
 from blixard.images.store import ImageStore
@@ -117,7 +118,9 @@ class DiskSpaceLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine and the image store must be running."""
-        self._task = spawn(self._run(), name="room", on_failure=self._on_failure)
+        self._task = spawn_restarting(
+            self._run, name="disk space reports", on_failure=self._on_failure
+        )
 
     async def close(self) -> None:
         """Stop the loop."""

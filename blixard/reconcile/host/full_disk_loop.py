@@ -10,7 +10,8 @@ from typing import NamedTuple
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
@@ -54,7 +55,7 @@ class FullDiskLoop:
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
-        self._task = spawn(self._run(), name="full disks", on_failure=self._on_failure)
+        self._task = spawn_restarting(self._run, name="full disks", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop the loop."""

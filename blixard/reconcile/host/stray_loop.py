@@ -12,7 +12,8 @@ from contextlib import suppress
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.storage import ListedDisk
 from blixard.model.errors import BlixardError, Code
@@ -48,8 +49,8 @@ class StrayLoop:
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
-        for work in (self._watch_domains(), self._watch_pools()):
-            self._tasks.append(spawn(work, name="strays", on_failure=self._on_failure))
+        for work in (self._watch_domains, self._watch_pools):
+            self._tasks.append(spawn_restarting(work, name="strays", on_failure=self._on_failure))
 
     async def close(self) -> None:
         """Stop the loop."""

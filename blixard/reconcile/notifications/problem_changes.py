@@ -24,7 +24,17 @@ from blixard.state.notifications import OUTAGE_KINDS
 ANNOUNCED_PER_KIND_MAX = 100
 CHANGES_PER_COMMAND_MAX = 50
 _OBSERVED_KINDS = frozenset(
-    {ProblemKind.CERTIFICATE_EXPIRING, ProblemKind.BACKUP_DAMAGED, ProblemKind.BACKUP_KEY_UNUSABLE}
+    {
+        ProblemKind.CERTIFICATE_EXPIRING,
+        ProblemKind.BACKUP_DAMAGED,
+        ProblemKind.BACKUP_KEY_UNUSABLE,
+        ProblemKind.BACKUP_STORE_UNAVAILABLE,
+        ProblemKind.BACKUP_STORE_SPACE_LOW,
+        ProblemKind.BACKUP_STORE_DAMAGED,
+        ProblemKind.BROWSER_CERTIFICATE_AT_RISK,
+        ProblemKind.HOST_CHECK_FAILED,
+        ProblemKind.NETWORK_PATH_DOWN,
+    }
 )
 """The lasting problems that a new leader learns of only by asking the affected node."""
 

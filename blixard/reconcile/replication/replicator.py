@@ -18,11 +18,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
+from blixard.reconcile.internal_errors import containing_errors
 from blixard.reconcile.replication import plan
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.vm.plan import is_off
@@ -109,7 +111,9 @@ class Replicator:
         self._reported_tick = -math.inf
         self._flush_requests = 0
         self._flush_waiters: list[tuple[int, asyncio.Event]] = []
-        self._task = spawn(self._run(), name=f"replication of {uuid}", on_failure=on_failure)
+        self._task = spawn_restarting(
+            self._run, name=f"replication of {uuid}", on_failure=on_failure
+        )
 
     def wake(self) -> None:
         """Wake the loop, because something may have changed."""
@@ -256,7 +260,10 @@ class Replicator:
                 self.wake()
 
         try:
-            async with self._slots(replica):
+            async with (
+                containing_errors(f"replication of VM {vm.name}", self._on_failure),
+                self._slots(replica),
+            ):
                 observed = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
                 async with ports.transport.connect(
                     replica.node, vm.uuid, vm.permit_epoch

@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, RemoveDeletedVm
@@ -44,8 +45,8 @@ class RetentionLoop:
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
         self._tasks = [
-            spawn(work, name="deleted VMs", on_failure=self._on_failure)
-            for work in (self._watch_state(), self._run())
+            spawn_restarting(work, name="deleted VMs", on_failure=self._on_failure)
+            for work in (self._watch_state, self._run)
         ]
 
     async def close(self) -> None:

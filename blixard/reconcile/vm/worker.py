@@ -15,11 +15,13 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.reconcile.internal_errors import containing_errors
 from blixard.reconcile.pending_changes import is_before_sending
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import live_changes
@@ -113,7 +115,8 @@ class VmWorker:
         self._steps = StepExecutor(
             uuid, ports, admission, self._reporter.report, lambda: self._closing
         )
-        self._task = spawn(self._run(), name=f"vm {uuid}", on_failure=on_failure)
+        self._on_failure = on_failure
+        self._task = spawn_restarting(self._run, name=f"worker of VM {uuid}", on_failure=on_failure)
 
     def wake(self, *, urgent: bool = False) -> None:
         """Wake the worker. With `urgent`, wake it even while it is waiting to retry."""
@@ -144,7 +147,8 @@ class VmWorker:
 
     async def _run(self) -> None:
         next_round, revision = NextRound(), 0
-        while True:
+        self._wakeup.set()  # After a restart, no other event may follow.
+        while not self._closing:  # An error in a cancelled step can replace the cancellation.
             await self._sleep(next_round, revision)
             await wait_for_old_files(self._ports, self._uuid)
             async with self._ports.vm_locks.lock(self._uuid):
@@ -163,7 +167,8 @@ class VmWorker:
                     continue
                 revision = record.revision
                 try:
-                    next_round = await self._run_round(record)
+                    async with containing_errors(f"worker of VM {record.name}", self._on_failure):
+                        next_round = await self._run_round(record)
                     self._failures = 0
                 except BlixardError as error:
                     next_round = await self._handle_failure(record, error)

@@ -12,6 +12,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.commands import Body, RemoveVolume, ReportVolume
@@ -90,7 +91,9 @@ class _VolumeWorker:
         self._ports = ports
         self.wakeup = asyncio.Event()
         self._mover = DiskMover(ports)
-        self._task = spawn(self._run(), name=f"volume {self._name}", on_failure=on_failure)
+        self._task = spawn_restarting(
+            self._run, name=f"worker of volume {self._name}", on_failure=on_failure
+        )
 
     async def close(self) -> None:
         await cancel_and_wait(self._task)
@@ -98,6 +101,7 @@ class _VolumeWorker:
     async def _run(self) -> None:
         failures = 0
         wait: float | None = None
+        self.wakeup.set()  # After a restart, no other event may follow.
         while True:
             await self._wait_for_wakeup(failures, wait)
             volume = self._ports.state().volumes.get(self._name)

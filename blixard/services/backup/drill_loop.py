@@ -9,7 +9,8 @@ from contextlib import suppress
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -54,7 +55,7 @@ class DrillLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        self._task = spawn(self._run(), name="drills", on_failure=self._on_failure)
+        self._task = spawn_restarting(self._run, name="drills", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop the loop. A drill that has started belongs to `OperationLoop`."""

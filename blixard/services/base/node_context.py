@@ -15,6 +15,7 @@ from blixard.images.store import ImageStore
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
+from blixard.model.requests import NodeObservations
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.drain.balancing_loop import LatestLoad
@@ -65,6 +66,8 @@ class NodeContext:
     pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""
     latest_load: LatestLoad = field(default_factory=LatestLoad)
+    host_observations: Callable[[], NodeObservations] = NodeObservations
+    """Returns the latest results of the periodic checks of this host."""
 
     cluster_ports: ClusterPorts
     image_ports: ImagePorts

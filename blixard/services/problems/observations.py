@@ -41,7 +41,8 @@ class Observer:
         with suppress(BlixardError):  # a node without listeners has no transports
             transport = node_ctx.cluster_ports.peers.transport_status()
         usage = node_ctx.usage.newest.get(HOST, Usage())
-        observations = NodeObservations(
+        observations = replace(
+            node_ctx.host_observations(),
             not_ready_reason=not_ready_reason,
             relays=transport.relays,
             paths=tuple(
@@ -56,6 +57,11 @@ class Observer:
             backup_key_errors={
                 store: error for store, error in node_ctx.backups.key_errors.items() if error
             },
+            damaged_stores=tuple(
+                store
+                for store, health in node_ctx.backups.health.items()
+                if health.damaged_packs and store in node_ctx.backups.paths
+            ),
             damaged_backups={
                 store: len(health.damaged_backups)
                 for store, health in node_ctx.backups.health.items()

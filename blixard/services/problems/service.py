@@ -37,6 +37,7 @@ LIST_METHODS = {
     "node": BY_KEY["NodeService/ListNodes"],
     "relay": BY_KEY["MemberService/GetTransportStatus"],
     "notification-target": BY_KEY["NotificationService/ListNotificationTargets"],
+    "token": BY_KEY["TokenService/ListTokens"],
     "network": BY_KEY["NetworkService/ListNetworks"],
     "pool": BY_KEY["PoolService/ListPools"],
     "image": BY_KEY["VmImageService/ListVmImages"],
@@ -95,10 +96,11 @@ class ProblemService:
     async def problems_for_notifications(
         self, node_ctx: NodeContext
     ) -> tuple[list[Problem], frozenset[str]]:
-        """Return the list without a limit for each kind, and the members that gave no facts."""
+        """Return the list without a limit for each kind, and the members with missing facts."""
         facts = await self._gather_facts(node_ctx)
         problems = await asyncio.to_thread(lambda: find_problems(_with_time_zones(facts)))
-        return problems, frozenset(facts.state.members).difference(facts.observations)
+        complete = (node for node, found in facts.observations.items() if not found.is_incomplete)
+        return problems, frozenset(facts.state.members).difference(complete)
 
     async def _gather_facts(self, node_ctx: NodeContext) -> Facts:
         (has_quorum, members), observations = await asyncio.gather(
@@ -131,7 +133,15 @@ class ProblemService:
 
 def _lasting_part(observed: r.NodeObservations) -> r.NodeObservations:
     """Return the observations that remain plausible while their node does not answer."""
-    return replace(observed, not_ready_reason="", relays=(), paths=(), memory_used_bytes=0)
+    return replace(
+        observed,
+        not_ready_reason="",
+        relays=(),
+        paths=(),
+        memory_used_bytes=0,
+        internal_errors=(),
+        vxlan_lost_mtus={},
+    )
 
 
 async def _examine_quorum(node_ctx: NodeContext) -> tuple[bool, tuple[Member, ...]]:

@@ -16,7 +16,10 @@ from tests.support.remedies import advised_commands
 
 DIRECTORY = Path(__file__).parent
 
+LAB = "../system/lab/test_host_problems.py"
 TESTED_ELSEWHERE = {
+    "network_path_down": f"{LAB}::test_blocked_port_is_opened",
+    "vm_nic_disconnected": f"{LAB}::test_guest_is_attached_to_its_recreated_bridge",
     "state_diverged": "cluster/test_state_check.py::test_leader_agent_and_witness_are_repaired",
     "vm_disk_lost": "vm/test_lost_disks.py::test_advice_restores_only_the_lost_disks",
     "orphaned_disks": "vm/test_strays.py::test_disks_that_are_newer_than_the_state_are_adopted",

@@ -14,17 +14,19 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import standby
-from blixard.model.cluster import MemberClock
+from blixard.model.cluster import MemberClock, Role
 from blixard.model.drill import DrillHistory, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode
 from blixard.model.network import NetworkSpec
 from blixard.model.offsite import OffsiteCopyRecord, OffsiteCopySpec, OffsiteRun
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.pending_change import ChangeState
-from blixard.model.placement import CordonRecord, RoomRecord
+from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.problem import ProblemKind, Severity
+from blixard.model.replicated.bmc import BmcRecord, BmcSettings
 from blixard.model.replicated.commands import PutPlatform
+from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
@@ -32,7 +34,9 @@ from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
+from blixard.model.replicated.records import TokenRecord
 from blixard.model.replicated.state_check import StateDigest
+from blixard.model.requests.problem import FailedCheck, StoreCondition
 from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, RunRecord, ScheduleRecord
 from blixard.model.standby import StandbyRecord
@@ -149,6 +153,38 @@ def clocks(**by_node: MemberClock) -> Step:
     return lambda world: world.clocks.update(by_node)
 
 
+def token(age_days: int, days_left: int, key: str = "7c", **fields: Any) -> Step:
+    def add(world: World) -> None:
+        times = (world.now_ms - age_days * DAY_MS, world.now_ms + days_left * DAY_MS)
+        world.put("tokens", key, TokenRecord(key, "ci", Role.VIEWER, "", *times, **fields))
+
+    return add
+
+
+def crashes(streak: int, ago_ms: int = 0) -> Step:
+    return lambda world: world.change_vm(
+        crash=CrashRecord(world.vm().power_generation, world.now_ms - ago_ms, streak)
+    )
+
+
+def require_label(world: World) -> None:
+    placement = PlacementSpec(node_labels={"rack": "a"})
+    world.change_vm(spec=replace(world.vm().spec, placement=placement))
+
+
+def lose_probes(mtu: int, **spec: Any) -> Step:
+    def lose_from_n1(world: World) -> None:
+        world.commit(PutNetwork(spec=NetworkSpec(name="backend", mtu=1450, **spec)))
+        world.observe("n1", vxlan_lost_mtus={"n2": 0})
+        world.observe("n2", vxlan_lost_mtus={"n1": mtu})
+
+    return lose_from_n1
+
+
+def store(**fields: Any) -> Step:
+    return observe("n2", stores=(StoreCondition(name="nas", **fields),))
+
+
 def cordon(node: str) -> Step:
     return put("cordons", node, CordonRecord(node=node))
 
@@ -215,6 +251,25 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),
     ("node_memory_low", "node/n2", "top",
      [observe("n2", memory_used_bytes=96, memory_total_bytes=100)]),
+    ("internal_error", "node/n2", "support", [observe("n2", internal_errors=("drills",))]),
+    ("host_check_failed", "node/n2", "on n2: install",
+     [observe("n2", failed_checks=(FailedCheck("hook", "no hook", "install the hook"),))]),
+    ("bmc_unverified", "node/n2", "bmc check n2",
+     [put("bmcs", "n2", BmcRecord("n2", BmcSettings(), None, "1"))]),
+    ("token_expiring", "token/7c", "revoke 7c", [token(400, 1)]),
+    ("token_expiring", "token/7c", "revoke 7c", [token(400, -1)]),
+    ("browser_certificate_at_risk", "node/n2", "tls.certificate_file",
+     [observe("n2", browser_certificate_expires_at_ms=DAY_MS)]),
+    ("network_path_down", "network/backend", "port 4789 on n2", [lose_probes(68)]),
+    ("network_path_down", "network/backend", "hosts to 1500", [lose_probes(1450)]),
+    ("vm_nic_disconnected", "vm/web", "bring the bridge up",
+     [observe("n1", disconnected_guests={"web": "the bridge br0 is down"})]),
+    ("vm_crash_loop", "vm/web", "console web", [crashes(3)]),
+    ("placement_violated", "vm/web", "change the rules", [require_label]),
+    ("backup_store_unavailable", "store/nas", "mount", [store(error="gone")]),
+    ("backup_store_space_low", "store/nas", "enlarge",
+     [store(free_bytes=9 << 30, size_bytes=100 << 30)]),
+    ("backup_store_damaged", "store/nas", "prune", [observe("n2", damaged_stores=("nas",))]),
     ("node_cordoned", "node/n3", "uncordon n3", [cordon("n3")]),
     ("quorum_at_risk", "cluster", "bring back n2", [lose("n2")]),
     ("quorum_at_risk", "cluster", "transport status n2",
@@ -355,6 +410,18 @@ def test_each_kind_has_a_case_and_is_in_the_manual() -> None:
     [
         [],
         [on_pool],
+        [token(400, 31)],
+        [token(20, 10)],
+        [token(6, 1)],
+        [token(400, -8)],
+        [token(400, 1, revoked=True)],
+        [token(400, -1), token(0, 400, "8d")],
+        [crashes(2)],
+        [crashes(3, ago_ms=DAY_MS)],
+        [store()],
+        [lose_probes(8950)],
+        [lose_probes(68, nodes=("n1", "n3"))],
+        [lose_probes(68), observe("n1", vxlan_lost_mtus={})],
         [report(state=VmState.PAUSED, message="being snapshotted")],
         [report(state=VmState.STOPPED), vm(power=Power.STOPPED)],
         [relay(certificate_expires_at_ms=15 * DAY_MS)],
@@ -374,6 +441,12 @@ def test_a_stuck_migration_on_a_shared_pool_is_ended_without_data_loss() -> None
 def test_the_pool_of_another_tenant_is_hidden() -> None:
     world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
     assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]
+    assert world.problems("default") == []
+
+
+def test_the_dead_network_of_another_tenant_is_hidden() -> None:
+    world = after(lose_probes(68, tenant="acme"))
+    assert [problem.subject for problem in world.problems("acme")] == ["network/backend"]
     assert world.problems("default") == []
 
 

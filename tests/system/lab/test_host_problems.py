@@ -1,0 +1,98 @@
+"""Daemons in the packaged unit find dead VXLAN paths, detached taps and faults of their host."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from blixard.hypervisor.networks.vxlan_probes import ROUND_SECONDS, SETTLING_ROUNDS
+from blixard.model.network import NetworkSpec
+from blixard.model.problem import Problem
+from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from tests.support.clusters.lab import TIMEOUT_S
+from tests.support.remedies import find
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment, lab_environment
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
+
+SECONDS = 240.0
+ADD_BRIDGE = ("ip", "link", "add", "br7", "up", "type", "bridge")
+FIREWALL = (
+    "table inet site { chain input { type filter hook input priority 0; udp dport 4789 drop; }; }"
+)
+
+
+@pytest.fixture(scope="module")
+def env() -> Iterator[LabEnvironment]:
+    with lab_environment("problems", os.environ.get("BLIXARD_LAB", "")) as created:
+        created.client().set_network(NetworkSpec(name="backend"))
+        created.hosts["node2"].run("systemctl", "disable", "blixardd")
+        yield created
+
+
+def listed(env: LabEnvironment, kind: str, subject: str) -> Problem | None:
+    time.sleep(1)  # each list costs all nodes a call
+    return find(env.client().problems().problems, kind, subject)
+
+
+def until_listed(env: LabEnvironment, kind: str, subject: str) -> Problem:
+    return wait_until(lambda: listed(env, kind, subject), f"{kind} is listed", SECONDS)
+
+
+def until_cleared(env: LabEnvironment, problem: Problem) -> None:
+    wait_until(lambda: not listed(env, problem.kind, problem.subject), "it clears", SECONDS)
+
+
+def test_guest_is_attached_to_its_recreated_bridge(env: LabEnvironment) -> None:
+    host, client = env.first, env.client()
+    host.run(*ADD_BRIDGE)
+    host.run("ip", "tuntap", "add", "foreign0", "mode", "tap")
+    client.set_network(NetworkSpec(name="lan", bridge="br7", nodes=("node1",)))
+    nics = (NicSpec(network="lan"), NicSpec(network="backend"))
+    spec = VmSpec(name="web", image=IMAGE, memory_mib=MEMORY_MIB, nics=nics)
+    client.create_vm(spec, power=Power.RUNNING, on_node="node1")
+    client.wait_vm("web", [WaitCondition.RUNNING], timeout_seconds=SECONDS)
+
+    def ports() -> list[str]:
+        return host.run("ls", "/sys/class/net/br7/brif", "/sys/class/net/bxn1/brif").split()
+
+    before = ports()
+    _, tunnel_tap = (port for port in before if port.startswith("vnet"))
+    host.run("ip", "link", "set", tunnel_tap, "nomaster")
+    host.run("ip", "link", "delete", "br7")
+    problem = until_listed(env, "vm_nic_disconnected", "vm/web")
+    assert problem.detail == "the host has no bridge br7"
+    host.run(*ADD_BRIDGE)
+    until_cleared(env, problem)
+    assert ports() == before
+    client.delete_vm("web", force=True)
+
+
+def test_blocked_port_is_opened(env: LabEnvironment) -> None:
+    env.first.run("nft", FIREWALL)
+    problem = until_listed(env, "network_path_down", "network/backend")
+    assert problem.detail == "node1: no packets from node2, node3"
+    assert "open UDP port 4789 on node1" in problem.remedy
+    env.first.run("nft", "flush", "ruleset")
+    until_cleared(env, problem)
+
+
+def test_disabled_unit_is_found(env: LabEnvironment) -> None:
+    problem = until_listed(env, "host_check_failed", "node/node2")
+    assert problem.summary.endswith("fails checks: autostart"), problem
+    assert "systemctl enable blixardd" in problem.remedy
+    assert not listed(env, "host_check_failed", "node/node1")
+
+
+def test_a_daemon_that_stops_and_returns_causes_no_alarm(env: LabEnvironment) -> None:
+    stopped = env.hosts["node1" if env.client().members().leader == "node2" else "node2"]
+    for action in ("stop", "start"):
+        stopped.run("systemctl", action, "blixardd", seconds=SECONDS)
+        end = time.monotonic() + (SETTLING_ROUNDS + 2) * ROUND_SECONDS
+        while time.monotonic() < end:
+            assert not listed(env, "network_path_down", "network/backend")
+    assert "internal_error" not in {problem.kind for problem in env.client().problems().problems}
