@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 
 import pytest
@@ -14,6 +15,8 @@ from blixard.reconcile.replication import replicator
 from tests.replication.test_verify import flip
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.clusters.redfish import PASSWORD, Fault, HostPower, RedfishEmulator, system_uuid
+from tests.support.programs.command import run_command
+from tests.support.remedies import advised_commands
 from tests.support.security.certificates import certificates
 from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
 
@@ -180,7 +183,11 @@ async def test_crashing_guest_is_examined(
             )
         )
     problem = await cluster.problem("vm_crash_loop", "vm/web")
-    await cluster.run_advice(problem)
+    (console,) = advised_commands(problem.remedy)  # which needs a real standard output
+    shown = await asyncio.to_thread(
+        run_command, *console, BLIXARD_ENDPOINT=cluster["node1"].endpoint
+    )
+    assert shown.returncode == 0 and shown.stdout, shown.stderr
     await cluster.run("vm restart web")
     await cluster.until_cleared(problem)
     await cluster.assert_runs_with("web", data)

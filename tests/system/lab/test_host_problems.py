@@ -7,7 +7,9 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
+from blixard.hypervisor.libvirt.xml.network import cluster_network_name
 from blixard.hypervisor.networks.vxlan_probes import ROUND_SECONDS, SETTLING_ROUNDS
 from blixard.model.network import NetworkSpec
 from blixard.model.problem import Problem
@@ -69,7 +71,15 @@ def test_guest_is_attached_to_its_recreated_bridge(env: LabEnvironment) -> None:
     host.run(*ADD_BRIDGE)
     until_cleared(env, problem)
     assert ports() == before
-    client.delete_vm("web", force=True)
+
+    host.run("ip", "link", "delete", "bxn1")
+    problem = until_listed(env, "vm_nic_disconnected", "vm/web")
+    host.run("virsh", "net-destroy", cluster_network_name(1))
+    client.create_vm(replace(spec, name="db"), power=Power.RUNNING, on_node="node1")
+    until_cleared(env, problem)
+    wait_until(lambda: set(before) <= set(ports()), "the bridge has its tunnel again")
+    for name in ("web", "db"):
+        client.delete_vm(name, force=True)
 
 
 def test_blocked_port_is_opened(env: LabEnvironment) -> None:
