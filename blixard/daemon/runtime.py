@@ -24,8 +24,8 @@ from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
-from blixard.daemon.host.monitor import HostMonitor
 from blixard.daemon.host.node_report import build_node_record
+from blixard.daemon.host_monitor import HostMonitor
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.notifications import NotificationLoops, update_notification_gauges

@@ -12,11 +12,11 @@ from blixard.hypervisor.host.check import check_dns_names
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
+from blixard.hypervisor.libvirt.domain.reattach import reattach_taps
 from blixard.hypervisor.libvirt.host import host_cpu
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
-from blixard.hypervisor.libvirt.networks.reattach import reattach_taps
 from blixard.hypervisor.networks.availability import unavailable_networks
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.taps import detached_taps

@@ -108,7 +108,7 @@ async def test_finding_of_doctor_is_repaired(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = cluster["node1"]
-    monkeypatch.setattr("blixard.daemon.host.monitor._runs_doctor", lambda _: True)
+    monkeypatch.setattr("blixard.daemon.host_monitor._runs_doctor", lambda _: True)
     monkeypatch.setattr(doctor_loop, "FIRST_CHECK_SECONDS", 0)
     host.settings["node.ignored_checks"] = sorted(set(doctor_loop.HOST_CHECKS) - {"socket"})
     await host.restart()

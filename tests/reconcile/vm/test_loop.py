@@ -47,11 +47,12 @@ async def wait_idle(node: InProcessNode) -> int:
 
 def is_sleeping(worker: VmWorker) -> bool:
     """Return whether a worker is idle, and not, for example, waiting on a slow report."""
-    coroutine: object = worker._task.get_coro()
     names = []
-    while inspect.iscoroutine(coroutine):
-        names.append(coroutine.cr_code.co_name)
-        coroutine = coroutine.cr_await
+    for task in asyncio.all_tasks():  # the supervising task and its child have the same name
+        coroutine: object = task.get_coro() if task.get_name() == worker._task.get_name() else None
+        while inspect.iscoroutine(coroutine):
+            names.append(coroutine.cr_code.co_name)
+            coroutine = coroutine.cr_await
     return "_sleep" in names
 
 
