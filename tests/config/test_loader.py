@@ -171,7 +171,7 @@ bind_address = "x:1"
         f"{file}:12: node.labels: expected a table of strings, each a printable string of at most "
         "63 characters, got {rack = 1}",
         f"{file}:13: node.bind_address: unknown key; known: data_dir, event_loop, group, "
-        "hardware_id, labels, name, run_dir, witness",
+        "hardware_id, ignored_checks, labels, name, run_dir, witness",
         "environment BLIXARD_LOG_LEVEL: log.level: expected one of "
         '"debug", "error", "info", "warning", got "loud"',
         "command line: log.fromat: unknown key; did you mean format?",
