@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Protocol, TypeVar
 
@@ -22,6 +22,7 @@ from blixard.backups.store_io.path import StorePath
 
 T = TypeVar("T")
 _ReadPack = Callable[[str, Sequence[PackEntry]], dict[bytes, T]]
+_Groups = list[tuple[str, list[PackEntry]]]
 
 RESERVE_BYTES = 8 << 20
 """Space that writers leave free, because pruning writes new packs before it frees old packs."""
@@ -63,6 +64,7 @@ class ChunkStore:
         self.verify_reused = False
         self.reader = PackReader(directory, self._on_pack_damaged)
         self._ignored_packs: set[str] = set()
+        self._damaged_packs: set[str] = set()
         self._last_futile_rescan_at = -_RESCAN_SECONDS
         self.rescan()
 
@@ -73,7 +75,8 @@ class ChunkStore:
     def rescan(self) -> None:
         """Rescan the packs and update the index."""
         directory = self.directory
-        marked = marks.damaged_packs(directory).union(*marks.retired_packs(directory).values())
+        self._damaged_packs = marks.damaged_packs(directory)
+        marked = self._damaged_packs.union(*marks.retired_packs(directory).values())
         # Read the index before listing the store. In the opposite order, a pack that another job
         # adds between the two steps would be in the index but not in the list, and would look
         # deleted.
@@ -209,39 +212,57 @@ class ChunkStore:
             digest: self._pack.chunk(digest) for digest in digests if digest in self._pack.entries
         }
         flushed = [digest for digest in digests if digest not in chunks]
-        return chunks | self._read_flushed(flushed, self.reader.read)
+        return chunks | _collect(self.stream(flushed))
 
     def read_stored(self, digests: Sequence[bytes]) -> dict[bytes, StoredChunk]:
         """Return the stored form of the flushed chunks that can be read, each verified."""
-        return self._read_flushed(digests, self.reader.read_stored)
+        return _collect(self._read_flushed(digests, self.reader.read_stored))
 
     def read_from(
         self, pack_names: Collection[str], digests: Sequence[bytes]
     ) -> dict[bytes, bytes]:
         """Return the requested chunks that can be read from the packs in `pack_names`."""
-        return self._read_packs(pack_names, digests, self.reader.read)
+        return _collect(self._read_packs(pack_names, digests, self.reader.read))
 
-    def _read_flushed(self, digests: Sequence[bytes], read_pack: _ReadPack[T]) -> dict[bytes, T]:
-        chunks = self._read_packs(self.pack_sizes, digests, read_pack)
-        missing = [digest for digest in digests if digest not in chunks]
+    def stream(self, digests: Sequence[bytes]) -> Iterator[dict[bytes, bytes]]:
+        """Yield each flushed chunk that can be read once, in small batches in the packs' order."""
+        return self._read_flushed(digests, self.reader.read)
+
+    def doubtful(self, digests: Sequence[bytes]) -> set[bytes]:
+        """Return the chunks that are in no pack, or only in packs that are marked as damaged."""
+        self.directory.heartbeat()
+        return set(digests).difference(
+            entry.digest
+            for pack, entry in self.index.find(digests)
+            if pack in self.pack_sizes and pack not in self._damaged_packs
+        )
+
+    def _read_flushed(
+        self, digests: Sequence[bytes], read_pack: _ReadPack[T]
+    ) -> Iterator[dict[bytes, T]]:
+        missing = yield from self._read_packs(self.pack_sizes, digests, read_pack)
         may_rescan = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
         # This reader has no lease, so pruning may have moved the missing chunks to new packs.
         # Rescan to find those packs.
-        if missing and self._lease is None and may_rescan:
+        while missing and self._lease is None and may_rescan:
             self.rescan()
-            chunks |= self._read_packs(self.pack_sizes, missing, read_pack)
-            if any(digest not in chunks for digest in missing):
-                self._last_futile_rescan_at = time.monotonic()
-        return chunks
+            wanted = list(missing)
+            missing = yield from self._read_packs(self.pack_sizes, wanted, read_pack)
+            if len(missing) == len(wanted):
+                self._last_futile_rescan_at, may_rescan = time.monotonic(), False
 
     def _read_packs(
         self, pack_names: Collection[str], digests: Sequence[bytes], read_pack: _ReadPack[T]
-    ) -> dict[bytes, T]:
-        chunks: dict[bytes, T] = {}
-        for pack, entries in self._group_by_pack(pack_names, digests):
-            wanted = [entry for entry in entries if entry.digest not in chunks]
-            chunks |= read_pack(pack, wanted)
-        return chunks
+    ) -> Generator[dict[bytes, T], None, set[bytes]]:
+        """Yield batches of chunks, and return the digests of the chunks that no pack provided."""
+        missing, other_copies = set(digests), self._group_by_pack(pack_names, digests)
+        while missing and other_copies:
+            first_copies, other_copies = _split_copies(other_copies, missing)
+            for pack, entries in self.reader.prefetching(first_copies):
+                chunks = read_pack(pack, entries)
+                missing.difference_update(chunks)
+                yield chunks
+        return missing
 
     def _next_pack_name(self) -> str:
         assert self._lease is not None, "a writer holds a lease"
@@ -271,3 +292,21 @@ class ChunkStore:
 
     def _on_pack_damaged(self, pack: str) -> None:
         self.intact_packs.discard(pack)
+        self._damaged_packs.add(pack)
+
+
+def _collect(batches: Iterable[dict[bytes, T]]) -> dict[bytes, T]:
+    return {digest: chunk for batch in batches for digest, chunk in batch.items()}
+
+
+def _split_copies(groups: _Groups, digests: set[bytes]) -> tuple[_Groups, _Groups]:
+    """Return the first copy of each of these chunks, and their other copies."""
+    first: dict[str, list[PackEntry]] = {}
+    others: dict[str, list[PackEntry]] = {}
+    seen = set()
+    for pack, entries in groups:
+        for entry in entries:
+            if entry.digest in digests:
+                (others if entry.digest in seen else first).setdefault(pack, []).append(entry)
+                seen.add(entry.digest)
+    return list(first.items()), list(others.items())

@@ -18,6 +18,7 @@ async def run_concurrently(
     run_job: Callable[[T], Awaitable[None]],
     *,
     until: Callable[[], Coroutine[Any, Any, None]] | None = None,
+    concurrency: int = CONCURRENCY,
 ) -> None:
     """Run `run_job` for each job. The first failure cancels the other jobs and is raised.
 
@@ -30,7 +31,7 @@ async def run_concurrently(
         for job in waiting:
             await run_job(job)
 
-    workers = {_start_task(worker()) for _ in range(CONCURRENCY)}
+    workers = {_start_task(worker()) for _ in range(concurrency)}
     until_tasks = set() if until is None else {_start_task(until())}
     tasks = workers | until_tasks
     try:

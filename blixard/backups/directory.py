@@ -36,6 +36,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 T = TypeVar("T")
 
 MARKER = "blixard-store.json"
+MOUNT_ADVICE = "mount the store"
 PACK_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{6}")
 _MARKER_BYTES_MAX = 4096
 _INITIAL_READ_BYTES = 8192
@@ -54,12 +55,18 @@ class StoreDirectory:
 
     :param heartbeat: called between the steps of a long operation, and may raise to abort it.
     :param cipher: built from this node's encryption key for the store.
+    :param advice: what the operator should do if the store is missing.
     :raises BlixardError: FAILED_PRECONDITION if the store is missing, has an unusable marker file
         (blixard-store.json), or does not match the key.
     """
 
     def __init__(
-        self, name: str, path: StorePath, heartbeat: Callable[[], None], cipher: Cipher
+        self,
+        name: str,
+        path: StorePath,
+        heartbeat: Callable[[], None],
+        cipher: Cipher,
+        advice: str = MOUNT_ADVICE,
     ) -> None:
         self.name, self.path, self.heartbeat, self.cipher = name, path, heartbeat, cipher
         self.work, self._backups, self._packs = path / "work", path / "backups", path / "packs"
@@ -67,8 +74,7 @@ class StoreDirectory:
             marker = msgspec.json.decode((path / MARKER).read(_MARKER_BYTES_MAX), type=_Marker)
         except FileNotFoundError:
             raise self._unusable_error(
-                f"has no {MARKER}: mount the store or, if it is new, run 'blixard vm backup init "
-                f"{name}'"
+                f"has no {MARKER}: {advice} or, if it is new, run 'blixard vm backup init {name}'"
             ) from None
         except (CorruptDataError, msgspec.MsgspecError, UnicodeError, RecursionError) as error:
             raise self._unusable_error(

@@ -14,12 +14,13 @@ from pathlib import Path
 import msgspec
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups import contents
-from blixard.backups.manifest import LIST_SPAN_BYTES, Image, Manifest, StoredContent, label_of
-from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.backups.manifest import Image, Manifest, StoredContent, label_of
+from blixard.backups.reading import ContentReader
+from blixard.backups.store_handle import StoreHandle
+from blixard.backups.transfer import Transfer, open_reader, write_to_file
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import HEADER_READ_BYTES
-from blixard.fileio.sparse import next_data, write_all
+from blixard.fileio.sparse import write_all
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.qemu_img import QEMU_IMG, block_node, exit_error, json_filename
 from blixard.images.formats.qcow2 import validate_header
@@ -29,6 +30,7 @@ from blixard.model.vm_backup import VmBackup
 from blixard.security.sandbox import Limits, Sandbox, fd_path
 
 _CONVERT_SECONDS = 86_400
+_ROOT_DISK = "root.raw"
 
 
 async def extract_backup(
@@ -42,11 +44,12 @@ async def extract_backup(
     :raises BlixardError: if the store cannot be read, or the files cannot be written.
     """
     manifest = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
+    reader = await handle.run(open_reader)
     try:
         with ExitStack() as cleanup:
             draft = await in_thread(partial(_create_draft, target), undo=shutil.rmtree)
             cleanup.callback(shutil.rmtree, draft, ignore_errors=True)
-            await _Extraction(handle, manifest, draft, progress).run()
+            await _Extraction(handle, reader, manifest, draft, progress).run()
             return await in_thread(partial(_publish, draft, target))
     except OSError as error:
         raise invalid("to", f"cannot write {target}: {error.strerror or error}") from error
@@ -56,25 +59,29 @@ class _Extraction:
     def __init__(
         self,
         handle: StoreHandle,
+        reader: ContentReader,
         manifest: Manifest,
         directory: Path,
         progress: Callable[[int, int], None],
     ) -> None:
         self._handle, self._manifest, self._directory = handle, manifest, directory
-        self._progress, self._done_lists = progress, 0
-        self._total_lists = sum(len(content.lists) for _, content in manifest.body.contents())
+        self._reader, self._progress = reader, progress
+        self._done_bytes = self._total_bytes = 0
 
     async def run(self) -> None:
         backup, body = self._manifest
-        with self._create("root.raw") as fd:
+        self._total_bytes = await self._handle.run(
+            lambda _: sum(self._reader.data_bytes(content) for _, content in body.contents())
+        )
+        with self._create(_ROOT_DISK) as fd:
             await self._write_image(fd, body.image)
-            await self._write(fd, body.root)
+            await self._write(_ROOT_DISK, body.root)
         files = {f"volume-{volume.name}.raw": volume.content for volume in body.volumes}
         files |= {"firmware-variables": body.variables, "tpm-state": body.tpm}
         for name, content in files.items():
             if content.size_bytes:
-                with self._create(name) as fd:
-                    await self._write(fd, content)
+                with self._create(name):
+                    await self._write(name, content)
         description = msgspec.json.encode({"backup": backup, "spec": body.spec})
         texts = {"vm.json": msgspec.json.format(description) + b"\n"}
         if body.user_data_text:
@@ -91,22 +98,23 @@ class _Extraction:
     async def _write_image(self, target: int, image: Image) -> None:
         """Write the base image as a raw disk. The caller then overlays the root disk's blocks."""
         if image.format is ImageFormat.RAW:
-            await self._write(target, image.content)
+            await self._write(_ROOT_DISK, image.content)
             return
         with self._create("image.qcow2") as source:
+            await self._write("image.qcow2", image.content)
             await in_thread((self._directory / "image.qcow2").unlink)
-            await self._write(source, image.content)
             # This check refuses an image that refers to other files of this host.
             validate_header(os.pread(source, HEADER_READ_BYTES, 0))
             await _convert_to_raw(source, target, self._manifest.body.root.size_bytes)
 
-    async def _write(self, fd: int, content: StoredContent) -> None:
-        await in_thread(partial(os.ftruncate, fd, content.size_bytes))
-        for list_index in sorted(content.lists):
-            runs = await self._handle.run(partial(_read_runs, content=content, index=list_index))
-            await in_thread(partial(_write_runs, fd, runs))
-            self._done_lists += 1
-            self._progress(self._done_lists * LIST_SPAN_BYTES, self._total_lists * LIST_SPAN_BYTES)
+    async def _write(self, name: str, content: StoredContent) -> None:
+        await in_thread(partial(os.truncate, self._directory / name, content.size_bytes))
+        transfer = Transfer(partial(write_to_file, self._directory / name), self._add_progress)
+        await transfer.run(self._handle, self._reader, content)
+
+    def _add_progress(self, done_bytes: int) -> None:
+        self._done_bytes += done_bytes
+        self._progress(self._done_bytes, self._total_bytes)
 
 
 async def _convert_to_raw(source: int, target: int, size_bytes: int) -> None:
@@ -132,22 +140,6 @@ async def _convert_to_raw(source: int, target: int, size_bytes: int) -> None:
         raise BlixardError(Code.FAILED_PRECONDITION, message) from error
     if result.status:
         raise exit_error(QEMU_IMG, result.status, result.stderr.decode("utf-8", "replace"))
-
-
-def _read_runs(
-    store: OpenStore, content: StoredContent, index: int
-) -> list[tuple[int, bytes | int]]:
-    return contents.read_runs(store.chunks, content, index, LIST_SPAN_BYTES)
-
-
-def _write_runs(fd: int, runs: list[tuple[int, bytes | int]]) -> None:
-    for offset, run in runs:
-        if isinstance(run, bytes):
-            write_all(fd, run, offset)
-        elif next_data(fd, offset, offset + run) < offset + run:
-            # `run` is the length of a run of zeros. A hole already reads as zeros, so write the run
-            # only if it overlaps data of the base image.
-            write_all(fd, bytes(run), offset)
 
 
 def _create_draft(target: Path) -> Path:

@@ -6,14 +6,18 @@ A pack in which a chunk or the table of chunks is corrupt gets marked as damaged
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Sequence
-from typing import TypeVar
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
 
 from blixard.backups import marks, packs
 from blixard.backups.cipher import Cipher
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.packs import CorruptDataError, PackEntry, StoredChunk
 from blixard.backups.store_io.path import StoreFile
+from blixard.backups.store_io.protocol import BucketError
+from blixard.backups.store_io.ranges import PREFETCH_BYTES_MAX, merge_ranges
 
 T = TypeVar("T")
 _Decode = Callable[[PackEntry, bytes, Cipher], T]
@@ -24,6 +28,16 @@ PACK_REMOVED_ERRORS = {errno.ENOENT, errno.ESTALE}
 _OPEN_MAX = 16
 _BATCH_CHUNKS = 64
 """The number of chunks (at most 4 MiB in total) per request to the store's IO process."""
+_PREFETCHES_MAX = 32
+
+
+class _PlannedRead(NamedTuple):
+    """A range of a pack that one request reads, and the wanted chunks in that range."""
+
+    pack: str
+    offset: int
+    length: int
+    entries: Sequence[PackEntry]
 
 
 class PackReader:
@@ -52,6 +66,29 @@ class PackReader:
         """Verify the chunks as `read` does, but return their stored form."""
         return self._read(pack, entries, packs.verify_chunk)
 
+    def prefetching(
+        self, groups: Iterable[tuple[str, Sequence[PackEntry]]]
+    ) -> Iterator[tuple[str, Sequence[PackEntry]]]:
+        """Yield the entries in small batches, while the store already fetches the later batches.
+
+        :param groups: packs, each with entries in the order of the file.
+        """
+        waiting = deque(read for pack, entries in groups for read in _plan_reads(pack, entries))
+        if len(waiting) == 1 and len(waiting[0].entries) <= _BATCH_CHUNKS:
+            yield waiting[0].pack, waiting[0].entries
+            return
+        started, room = deque[_PlannedRead](), PREFETCH_BYTES_MAX
+        while waiting or started:
+            while waiting and len(started) < _PREFETCHES_MAX and waiting[0].length <= room:
+                started.append(read := waiting.popleft())
+                room -= read.length
+                self._directory.heartbeat()
+                self._directory.pack_path(read.pack).prefetch(read.offset, read.length)
+            read = started.popleft()
+            room += read.length
+            for start in range(0, len(read.entries), _BATCH_CHUNKS):
+                yield read.pack, read.entries[start : start + _BATCH_CHUNKS]
+
     def verify(self, pack: str) -> None:
         """Read a pack's table and all of its chunks."""
         try:
@@ -72,6 +109,10 @@ class PackReader:
             batch = entries[start : start + _BATCH_CHUNKS]
             try:
                 chunks |= self._read_verified(pack, batch, decode)
+            except BucketError:  # the request has been retried already
+                raise
+            except FileNotFoundError:
+                break
             except (OSError, CorruptDataError):  # find out which chunks are affected
                 for entry in batch:
                     chunks |= self._read_chunk(pack, entry, decode)
@@ -115,3 +156,10 @@ class PackReader:
                 self._open_files.pop(next(iter(self._open_files))).close()
             self._open_files[pack] = self._directory.pack_path(pack).open()
         return self._open_files[pack]
+
+
+def _plan_reads(pack: str, entries: Sequence[PackEntry]) -> Iterator[_PlannedRead]:
+    ranges = [(entry.offset, entry.length) for entry in entries]
+    for start, end in merge_ranges(ranges, sum(ranges[-1])):
+        wanted = entries[bisect_left(ranges, (start, 0)) : bisect_left(ranges, (end, 0))]
+        yield _PlannedRead(pack, start, end - start, wanted)

@@ -26,7 +26,7 @@ import structlog
 from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
 from blixard.backups.chunks import ChunkStore, Publisher
-from blixard.backups.directory import StoreDirectory, initialise
+from blixard.backups.directory import MOUNT_ADVICE, StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
@@ -64,6 +64,8 @@ class OpenStore:
     :param node: the node's name, for error messages; '' outside a daemon.
     """
 
+    _missing_store_advice = MOUNT_ADVICE
+
     def __init__(
         self,
         name: str,
@@ -79,6 +81,7 @@ class OpenStore:
         self._owner, self._held_leases, self.key_path = owner, held_leases, key_path
         self.lease: Lease | None = None
         self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
+        self.patience_seconds = 0
         self.is_abandoned = False
         self.key_error: str | None = None
         """Why the key does not open the store; '' if it does, and None if that is unknown."""
@@ -96,7 +99,11 @@ class OpenStore:
             with self._node_in_errors():
                 cipher = load_cipher(self.key_path)
                 self._directory = StoreDirectory(
-                    self.name, self.path, self.heartbeat_or_abort, cipher
+                    self.name,
+                    self.path,
+                    self.heartbeat_or_abort,
+                    cipher,
+                    self._missing_store_advice,
                 )
             self.timeout = STEP_TIMEOUT_SECONDS
             self.key_error = ""
@@ -123,6 +130,14 @@ class OpenStore:
     def location(self) -> str:
         """Return where the store is, for display."""
         return str(self.path)
+
+    def tolerate_outages(self, seconds: int) -> None:
+        """Let the job wait this long for a store that does not respond.
+
+        The kernel repeats the requests to a mount, so the job only has to wait. New jobs are still
+        refused after the usual timeout.
+        """
+        self.patience_seconds = seconds
 
     def initialise(self) -> bool:
         """Make the directory a store; return False if it already is one."""
@@ -222,7 +237,8 @@ class StoreHandle:
         self._calls.put((call, future))
         try:
             while not (await asyncio.wait([future], timeout=self._store.timeout / 8))[0]:
-                if self.is_hung:
+                silent_seconds = time.monotonic() - self._store.last_heartbeat
+                if self.is_hung and silent_seconds >= self._store.patience_seconds:
                     raise unresponsive_error(self.name, self._store.path)
             return future.result()
         finally:

@@ -18,11 +18,12 @@ import msgspec
 import structlog
 
 from blixard.aiokit.tasks import cancel_all, spawn
-from blixard.backups import contents
 from blixard.backups.browser import messages as m
 from blixard.backups.manifest import Image, StoredContent
 from blixard.backups.packs import CHUNK_BYTES
+from blixard.backups.reading import ContentReader
 from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.backups.transfer import open_reader
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, RunResult, Sandbox, image_sandbox
 
@@ -57,6 +58,7 @@ async def run_browser(
         disk.size_bytes, image.format.value if image else "", partition, path, wants_content
     )
     image_file = StoredContent() if image is None else image.content
+    blocks = await handle.run(open_reader if wants_content else lambda s: ContentReader(s.chunks))
     async with AsyncExitStack() as stack:
         local_end, browser_end = map(stack.enter_context, socket.socketpair())
         reader, writer = await asyncio.open_unix_connection(sock=local_end)
@@ -73,7 +75,8 @@ async def run_browser(
                 raise _crash_error(browser, error) from error
             if isinstance(message, m.ReadBlocks):
                 content = image_file if message.of_image else disk
-                writer.write(m.encode(await handle.run(partial(_read_blocks, content, message))))
+                read = partial(_read_blocks, blocks, content, message)
+                writer.write(m.encode(await handle.run(read)))
             elif isinstance(message, m.Failed):
                 raise _reported_error(message)
             else:
@@ -111,8 +114,10 @@ async def _receive(
     return message
 
 
-def _read_blocks(content: StoredContent, request: m.ReadBlocks, store: OpenStore) -> m.Blocks:
-    return contents.read_blocks(store.chunks, content, request.first, request.count)
+def _read_blocks(
+    blocks: ContentReader, content: StoredContent, request: m.ReadBlocks, _: OpenStore
+) -> m.Blocks:
+    return blocks.read_blocks(content, request.first, request.count)
 
 
 def _reported_error(failed: m.Failed) -> BlixardError:

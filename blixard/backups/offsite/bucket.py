@@ -20,6 +20,13 @@ _LOCKS_BATCH = 1024
 class OpenBucket(OpenStore):
     """An open bucket. The store's path is the path of the bucket file."""
 
+    _missing_store_advice = "correct the bucket and the prefix in the bucket file"
+
+    def tolerate_outages(self, seconds: int) -> None:
+        """Repeat each failed read until the S3 server has been unreachable for this long."""
+        request = Request(Operation.TOLERATE_OUTAGES, bytes(self.path.location), numbers=[seconds])
+        self.path.connection.call(request)
+
     def initialise(self) -> bool:
         """Make the bucket a store; return False if it already is one."""
         with self._node_in_errors():

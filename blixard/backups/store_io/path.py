@@ -30,7 +30,9 @@ _READS = frozenset(
         Operation.OPEN,
         Operation.READ,
         Operation.CLOSE,
+        Operation.PREFETCH,
         Operation.URL,
+        Operation.TOLERATE_OUTAGES,
         Operation.LOCKS,
     }
 )
@@ -172,6 +174,12 @@ class StorePath:
         """
         with self.open() as file:
             return file.read(0, min(limit, file.size))
+
+    def prefetch(self, offset: int, length: int) -> None:
+        """Start to read a range in the background. The later read reports any error."""
+        request = Request(Operation.PREFETCH, bytes(self.location), ranges=[(offset, length)])
+        with suppress(OSError):
+            self.connection.call(request)
 
     def create(self, parts: Sequence[bytes | bytearray]) -> None:
         """Write a new file that only its owner can read, and flush it to stable storage."""

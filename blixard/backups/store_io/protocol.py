@@ -51,8 +51,10 @@ class Operation(IntEnum):
     UNLINK = auto()
     REMOVE_TREE = auto()
     SYNC = auto()
+    PREFETCH = auto()
     # Only for buckets; see `blixard.backups.offsite.bucket`.
     URL = auto()
+    TOLERATE_OUTAGES = auto()
     UPLOAD = auto()
     LOCKS = auto()
     EXTEND_LOCKS = auto()

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import DisconnectedError, Operation, Reply, Request
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 
 _WRITE_BYTES = 1 << 20
@@ -62,6 +63,8 @@ def _execute(
         case Operation.CLOSE:
             open_files.remove(request.handle)
             os.close(request.handle)
+        case Operation.PREFETCH:
+            _prefetch(path, *request.ranges[0])
         case Operation.CREATE:
             _create(path, payload)
         case Operation.LIST | Operation.LSTAT | Operation.SIZES | Operation.FREE_BYTES:
@@ -117,6 +120,12 @@ def _open(path: Path, open_files: set[int]) -> Sequence[int]:
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     open_files.add(fd)
     return [fd, os.fstat(fd).st_size]
+
+
+def _prefetch(path: Path, offset: int, length: int) -> None:
+    if opened := _open(path, set()):
+        with closing_fd(opened[0]) as fd:
+            os.posix_fadvise(fd, offset, length, os.POSIX_FADV_WILLNEED)
 
 
 def _create(path: Path, payload: Iterator[bytes]) -> None:

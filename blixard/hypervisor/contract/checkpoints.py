@@ -115,6 +115,9 @@ class DiskWriter(Protocol):
     async def zero(self, offset: int, length: int) -> None:
         """Make this range read as zeros, regardless of the base image's content."""
 
+    async def flush(self) -> None:
+        """Make the completed writes durable."""
+
 
 class StoredDisk(Protocol):
     """A disk that is not attached to a domain, open for reading.

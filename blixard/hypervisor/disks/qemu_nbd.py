@@ -185,6 +185,9 @@ class _Writer:
         )
         await self._connection.zero(offset, length)
 
+    async def flush(self) -> None:
+        await self._connection.flush()
+
 
 async def _create_disk(path: Path, size_bytes: int, base: Overlay | None) -> None:
     if base is None:

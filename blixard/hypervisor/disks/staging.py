@@ -28,7 +28,7 @@ from blixard.hypervisor.host.files import (
     remove_directory,
     write_private,
 )
-from blixard.hypervisor.host.layout import Layout, RbdLayout, VmFiles
+from blixard.hypervisor.host.layout import Layout, RbdLayout, VmFiles, draft_path
 
 STALE_SECONDS = 600.0
 """The age at which a complete staging directory counts as stale.
@@ -65,7 +65,8 @@ class Staging:
     def add_volume(self, uuid: str, pool: Layout | RbdLayout | None = None) -> Path:
         """Record a volume, and return the path to write it to."""
         if isinstance(pool, RbdLayout):
-            return self._add_image(uuid, pool.volume(uuid))
+            # Under its final name, an incomplete volume could be adopted as an orphaned disk.
+            return Path(draft_path(str(self._add_image(uuid, pool.volume(uuid)))))
         self._write_marker(self._volume_marker(uuid), pool or self._layout)
         make_directory(self._volume_path(uuid).parent)
         return partial_path(self._volume_path(uuid))
@@ -75,7 +76,7 @@ class Staging:
         return self._images().get(_ROOT_IMAGE, "")
 
     def volume_images(self) -> dict[str, str]:
-        """Return the paths of the staged volumes in RBD pools, by UUID."""
+        """Return the final paths of the staged volumes in RBD pools, by UUID."""
         return {key: path for key, path in self._images().items() if key != _ROOT_IMAGE}
 
     def uses(self, pool: Layout) -> bool:

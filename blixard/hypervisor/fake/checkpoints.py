@@ -74,6 +74,9 @@ class _Writer:
         self._check()
         await asyncio.to_thread(content.zero, self._path, offset, length)
 
+    async def flush(self) -> None:
+        self._check()
+
 
 class FakeCheckpoints(FakeDomains):
     """The checkpoint and disk access methods of `FakeBackend`.

@@ -136,7 +136,7 @@ def is_shared_file(path: Path | str) -> bool:
 
 
 def draft_path(path: str) -> str:
-    """Return the path under which a root disk is written until it is complete."""
+    """Return the path under which a disk is written until it is complete."""
     return f"{path}.draft"
 
 

@@ -320,6 +320,9 @@ class _Writer:
         for start, count, _ in extents.subtract(whole, base):
             await self._client.zero(start, count)
 
+    async def flush(self) -> None:
+        await self._client.flush()
+
 
 async def _require_snapshot(disk: RbdImage, snapshot: str) -> None:
     """Ceph does not tell a reader that its snapshot has been deleted, and may return other data."""

@@ -188,7 +188,7 @@ class _Drill:
                         ctx, plan, writer, partial(run.advance, OperationState.TRANSFERRING)
                     )
         except CorruptDataError as error:
-            damage = damaged_backup_error(backup.id, backup.name, f"the backup {error}")
+            damage = damaged_backup_error(backup, backup.store, f"the backup {error}")
             raise (_DrillFailedError(damage.message) if run.operation else damage) from error
         self._result = replace(self._result, restore_ms=stopwatch.elapsed_ms())
         return plan.uuid

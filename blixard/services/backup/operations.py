@@ -27,12 +27,14 @@ class RestoreSteps(NamedTuple):
     """How a restore reports to its operation.
 
     `begin` follows the validation of the request. `before_commit` precedes the command that records
-    the restore, and raises BlixardError if the operation was cancelled.
+    the restore, and raises BlixardError if the operation was cancelled. `is_cancelled` returns
+    whether an operator has cancelled the operation.
     """
 
     begin: Callable[[], Awaitable[None]]
     progress: ProgressListener
     before_commit: Callable[[], Awaitable[None]]
+    is_cancelled: Callable[[], bool]
 
     @classmethod
     def of(
@@ -44,7 +46,12 @@ class RestoreSteps(NamedTuple):
     ) -> RestoreSteps:
         """Return the steps that report to `run`, whose operation is `record`."""
         begin = partial(run.begin, record, ctx.commit_preliminary)
-        return cls(begin, progress, partial(run.advance, OperationState.COMPLETING))
+
+        def is_cancelled() -> bool:
+            current = ctx.node_ctx.state_machine.state.backup_operations.get(run.id)
+            return bool(current and current.cancel)
+
+        return cls(begin, progress, partial(run.advance, OperationState.COMPLETING), is_cancelled)
 
 
 def check_detach(ctx: CallContext, *, detach: bool) -> None:

@@ -8,7 +8,7 @@ the old files with the restored files (see `blixard.reconcile.vm.restore`).
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
 import msgspec
@@ -38,7 +38,7 @@ from blixard.services.backup.operations import (
     progress_items,
     restore_record,
 )
-from blixard.services.backup.restore_files import RestoreWriter, stage_restore
+from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.backup.restore_plan import RestorePlan
 from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
 from blixard.services.base.context import CallContext, Decision
@@ -91,7 +91,7 @@ class RestoreService:
                     steps = RestoreSteps.of(ctx, run, record, on_progress)
                     last = await self._restore(ctx, request, backup, fence, target, steps)
             except CorruptDataError as error:
-                raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+                raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
             run.notes = (*last.warnings, *warnings)
             return replace(last, warnings=run.notes, operation=run.operation, selection=explanation)
 
@@ -129,7 +129,12 @@ class RestoreService:
             await _check_no_orphaned_files(node_ctx, restore_plan)
             await _check_no_foreign_snapshots(node_ctx, planned_vm)
             writer = RestoreWriter(
-                node_ctx, handle, manifest.body, steps.progress, restore_plan.disk_pools
+                node_ctx,
+                handle,
+                manifest.body,
+                steps.progress,
+                restore_plan.disk_pools,
+                steps.is_cancelled,
             )
             await writer.check()
             if request.dry_run:
@@ -153,14 +158,19 @@ async def write_and_commit(
 ) -> Outcome:
     """Write the VM's files, and commit the command that records the VM."""
     node_ctx = ctx.node_ctx
-    stored = await writer.import_image()
-    async with (
-        node_ctx.image_ports.image_replicas.hold_imported(stored.sha256),
-        stage_restore(node_ctx, restore_plan.staging_id) as stage,
-    ):
+    async with AsyncExitStack() as stack:
+        stage = await stack.enter_async_context(
+            writer.stage(restore_plan.staging_id, restore_plan.volume_uuids)
+        )
+        restore_plan.staging_id = stage.staging.id
+        restore_plan.volume_uuids = list(stage.journal.volumes)
+        stored = await writer.import_image(stage)
+        await stack.enter_async_context(
+            node_ctx.image_ports.image_replicas.hold_imported(stored.sha256)
+        )
         # The import may have brought back a replica that this node had reported as missing.
         await node_ctx.image_ports.health.report(stored.sha256, damaged=False)
-        await writer.write_disks(stage.staging, restore_plan.volume_uuids, restore_plan.spec)
+        await writer.write_disks(stage, restore_plan.spec)
         await before_commit()
         memo = restore_plan.backup.id.encode()
         outcome = await stage.commit(

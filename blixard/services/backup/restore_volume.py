@@ -36,7 +36,7 @@ from blixard.services.backup.operations import (
     progress_items,
     restore_record,
 )
-from blixard.services.backup.restore_files import RestoreWriter, stage_restore
+from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.backup.selection import (
     damaged_backup_error,
     disk_content,
@@ -94,7 +94,7 @@ class VolumeRestoreService:
                     steps = RestoreSteps.of(ctx, run, record, on_progress)
                     return await self._restore(ctx, request, backup, steps)
             except CorruptDataError as error:
-                raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+                raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
 
         run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)
         items = progress_items(run, r.RestoreVmDiskProgress, detach=request.detach)
@@ -131,17 +131,20 @@ class VolumeRestoreService:
                 file_location=new_location(node_ctx.state, pool),
             )
             planned_volume = ctx.dry_run(_command(ctx, record, backup)).volumes[record.name]
-            writer = RestoreWriter(node_ctx, handle, body, steps.progress, [pool])
+            writer = RestoreWriter(
+                node_ctx, handle, body, steps.progress, [pool], steps.is_cancelled
+            )
             await writer.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
                 return replace(views.volume(planned_volume, None), uuid="")
             await steps.begin()
-            async with stage_restore(node_ctx, generate_uuid(node_ctx.random)) as stage:
+            async with writer.stage(generate_uuid(node_ctx.random), [record.uuid]) as stage:
+                record = replace(record, uuid=stage.journal.volumes[0])
                 if request.disk:
-                    await writer.write_volume(stage.staging, record.uuid, content, pool)
+                    await writer.write_volume(stage, record.uuid, content, pool)
                 else:
                     async with self._import_tracker.track_import():
-                        await writer.write_root_as_volume(stage.staging, record.uuid, pool)
+                        await writer.write_root_as_volume(stage, record.uuid, pool)
                     await _report_image(node_ctx, body.image.sha256)
                     # The volume now has its own copy of the image's data. Request a cleanup of the
                     # image store, which removes the image unless a record refers to it.

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups.catalog import with_verdicts
-from blixard.backups.manifest import Manifest, ManifestBody, StoredContent, label_of
+from blixard.backups.manifest import BackupLabel, Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.search import search_stores
 from blixard.backups.store_handle import StoreHandle
@@ -78,7 +78,7 @@ async def select_backup(
         newer = backup is None or label.id > backup.id
         related = source is None or label.uuid in {source.uuid, backup and backup.uuid}
         if newer and (related or not listing.backups):
-            raise damaged_backup_error(label.id, label.name, reason)
+            raise damaged_backup_error(label, ctx.node_ctx.backups.resolve_name(store), reason)
     if backup is None and listing.backups:
         raise ambiguous_name_error(ctx, name, source, listing.backups, field="backup")
     if backup is None:
@@ -89,7 +89,7 @@ async def select_backup(
     is_bad = backup_choice.needs_explicit_id(backup)
     if overwrites_by_default and is_bad:
         if backup.damage:
-            raise damaged_backup_error(backup.id, backup.name, backup.damage)
+            raise damaged_backup_error(backup, backup.store, backup.damage)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{explanation}. Look for a better copy with 'blixard vm recovery-points {name}', or "
@@ -148,12 +148,12 @@ def disk_content(body: ManifestBody, backup: VmBackup, disk: str) -> StoredConte
     )
 
 
-def damaged_backup_error(backup_id: str, name: str, reason: str) -> BlixardError:
+def damaged_backup_error(backup: VmBackup | BackupLabel, store: str, reason: str) -> BlixardError:
     """Return the error for a damaged backup."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"backup {backup_id} of {name} cannot be restored: {reason}; 'blixard vm backup verify "
-        f"{name}' shows which backups are intact",
+        f"backup {backup.id} of {backup.name} cannot be restored: {reason}; 'blixard vm backup "
+        f"verify {backup.name} --store {store}' shows which backups are intact",
         field="backup",
     )
 

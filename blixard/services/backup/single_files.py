@@ -102,4 +102,4 @@ async def _read(
                 async for message in messages:
                     yield message
     except CorruptDataError as error:
-        raise damaged_backup_error(backup.id, backup.name, f"the backup {error}") from error
+        raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error

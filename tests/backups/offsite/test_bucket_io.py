@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from blixard.backups.store_io import ranges as merging
 from blixard.backups.store_io.protocol import BucketError
 from blixard.backups.store_io.s3 import downloads
 from blixard.backups.store_io.s3.bucket_file import read_bucket_file
@@ -50,6 +51,8 @@ def test_a_bucket_file_is_normalized(tmp_path: Path, encoding: str) -> None:
         ("/site-a", "../site-b", "prefix in the bucket file"),
         ('"key"', '""', "access_key_id in the bucket file"),
         ('access_key_id = "key"\n', "", "missing required field `access_key_id`"),
+        ("prefix", 'storage_class = "Glacier"\nprefix', "can be read at once"),
+        ("prefix", 'proxy = "user:correct-horse@proxy:3128"\nprefix', "proxy in the bucket file"),
         ("prefix", "prefx", "unknown field `prefx`"),
         ('"correct-horse "', "correct-horse", "line 5"),
     ],
@@ -83,42 +86,41 @@ class _OneObject:
 def test_any_ranges_are_read_correctly(requests: list[list[tuple[int, int]]]) -> None:
     client: Any = _OneObject()
     with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as executor:
-        for name, value in {"GAP_BYTES_MAX": 8, "SEGMENT_BYTES": 100, "TAIL_BYTES": 70}.items():
-            patch.setattr(downloads, name, value)
-        patch.setattr(downloads, "_SEQUENTIAL_BYTES", 50)
+        for name, value in {"GAP_BYTES_MAX": 8, "FREE_GAP_BYTES": 2, "SPAN_BYTES_MAX": 100}.items():
+            patch.setattr(merging, name, value)
+        patch.setattr(downloads, "TAIL_BYTES", 70)
         reader = downloads.Downloads(client, executor)
         version = Version("1", len(OBJECT), 0)
         for number, ranges in enumerate(requests):
             if number == 1:
                 reader.prefetch_tails([("pack", version)])
+                reader.prefetch("pack", version, 200, 400)
             expected = [OBJECT[offset : offset + length] for offset, length in ranges]
-            assert reader.read("pack", version, ranges, [("next", version)]) == expected
+            assert reader.read("pack", version, ranges) == expected
 
 
-@pytest.mark.parametrize("length", [10, 60])
-def test_consecutive_reads_download_each_segment_ahead_also_in_the_next_object(
-    monkeypatch: pytest.MonkeyPatch, length: int
+def test_prefetched_ranges_are_downloaded_once_and_the_oldest_is_dropped(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(downloads, "SEGMENT_BYTES", 100)
-    monkeypatch.setattr(downloads, "_SEQUENTIAL_BYTES", 50)
+    monkeypatch.setattr(downloads, "PREFETCH_BYTES_MAX", 200)
     client: Any = _OneObject()
     version = Version("1", len(OBJECT), 0)
     with ThreadPoolExecutor(1) as executor:
         reader = downloads.Downloads(client, executor)
-        for offset in range(0, len(OBJECT), length):
-            reader.read("first", version, [(offset, length)], [("second", version)])
-    segments = [(key, start) for key, start, end in client.requests if end - start == 100]
-    assert segments == [
-        *(("first", start) for start in range(0, 1000, 100)),
-        ("second", 0),
-        ("second", 100),
-    ]
-    assert len(client.requests) - len(segments) < 50 / length
+        for offset in (0, 100, 200):
+            reader.prefetch("pack", version, offset, 100)
+            reader.read("pack", version, [(offset, 10)])
+        for offset in (250, 150, 50):
+            reader.read("pack", version, [(offset, 10)])
+    assert [start for _, start, _ in client.requests] == [0, 100, 200, 50]
 
 
 def test_neighbouring_ranges_share_a_request() -> None:
-    far = downloads.GAP_BYTES_MAX + 31
-    assert downloads.merge_ranges([(20, 10), (far, 9), (0, 10)], far + 5) == [
-        (0, 30),
-        (far, far + 5),
-    ]
+    far = merging.GAP_BYTES_MAX + 31
+    assert merging.merge_ranges([(20, 10), (far, 9), (0, 10)], far + 5) == [(0, 30), (far, far + 5)]
+
+
+@pytest.mark.parametrize(("length", "requests"), [(8 << 10, 64), (64 << 10, 2)])
+def test_gaps_are_downloaded_only_between_dense_ranges(length: int, requests: int) -> None:
+    ranges = [(offset, length) for offset in range(0, 8 << 20, 128 << 10)]
+    assert len(merging.merge_ranges(ranges, 8 << 20)) == requests

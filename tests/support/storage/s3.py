@@ -20,9 +20,10 @@ from tests.support.storage.ceph import Ceph, ceph_cluster
 from tests.support.waiting import wait_until
 
 SERVERS = ("radosgw", "seaweedfs")
-ACCESS_KEY, SECRET_KEY = "blixard-test", "blixard-test-secret"
+ACCESS_KEY, SECRET_KEY = "GK0123456789abcdef01234567", "0123456789abcdef" * 4
 PREFIX = "site-a/"
 _START_SECONDS = 1200  # the first start on a machine also installs the server
+_READY_LINES = {"minio": "API: ", "garage": "garage is ready"}
 _SEAWEEDFS_OFFSETS = (0, 1, 2, 3, 10000, 10001, 10002, 10003)
 
 
@@ -86,7 +87,7 @@ class Bucket:
 
 @contextmanager
 def s3_server(kind: str, ceph: Ceph | None = None) -> Iterator[str]:
-    """Run one of `SERVERS`, and yield its endpoint.
+    """Run one of `SERVERS`, "minio" or "garage", and yield its endpoint.
 
     :param ceph: a running cluster for radosgw, which then listens on the monitor's address.
     """
@@ -110,6 +111,8 @@ def s3_server(kind: str, ceph: Ceph | None = None) -> Iterator[str]:
 
         def is_listening() -> bool:
             assert server.poll() is None, log.read_text()
+            if kind in _READY_LINES and _READY_LINES[kind] not in log.read_text():
+                return False
             with socket.socket() as probe:
                 return not probe.connect_ex((address, port))
 

@@ -20,6 +20,10 @@ _PATTERNS = {
     "region": (r"[A-Za-z0-9-]{1,63}", "a name such as eu-central-1"),
     "access_key_id": (r"[!-~]+", "ASCII text without spaces"),
     "secret_access_key": (r"[!-~]+", "ASCII text without spaces"),
+    "storage_class": (
+        r"(?!(?i:GLACIER|DEEP_ARCHIVE)\Z)[A-Za-z0-9_.-]{0,63}",
+        "a class whose objects can be read at once, such as STANDARD_IA or GLACIER_IR",
+    ),
 }
 
 
@@ -33,6 +37,8 @@ class BucketFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     prefix: str = ""
     region: str = "us-east-1"
     ca_file: str = ""
+    storage_class: str = ""
+    proxy: str = ""
 
     def __repr__(self) -> str:
         """Omit the credentials, so that no traceback shows them."""
@@ -67,6 +73,12 @@ def read_bucket_file(path: Path) -> BucketFile:
         raise BucketError(
             "endpoint in the bucket file must be a URL without a path, such as "
             "https://s3.example.com"
+        )
+    values["proxy"] = values["proxy"].rstrip("/")
+    if values["proxy"] and not _is_origin(re.sub(r"//[^/@?#]*@", "//", values["proxy"], count=1)):
+        raise BucketError(
+            "proxy in the bucket file must be a URL such as http://proxy.example.com:3128 or "
+            "http://USER:PASSWORD@proxy.example.com:3128, with special characters percent-encoded"
         )
     return BucketFile(**values)
 

@@ -23,8 +23,9 @@ from blixard.backups.store_io.s3.client import BucketClient, Version
 from blixard.backups.store_io.s3.downloads import Downloads
 from blixard.backups.store_io.s3.uploads import Uploads
 
-_REQUESTS_MAX = 8
+_REQUESTS_MAX = 16
 """Concurrent S3 requests of one job."""
+_TAILS_AHEAD = 8
 _WORK, _PACKS = "work", "packs"
 
 
@@ -42,9 +43,15 @@ class BucketOperations:
         self._open_objects: dict[int, tuple[str, Version]] = {}
         self._handles = count()
 
+    @property
+    def tolerates_outages(self) -> bool:
+        """Whether reads are repeated until an outage ends."""
+        return bool(self._client.outages.tolerated_seconds)
+
     def close(self) -> None:
         """Abort the uploads and the downloads."""
         self._uploads.cancel()
+        self._client.outages.cancel()
         self._executor.shutdown(wait=False, cancel_futures=True)
 
     def execute(self, request: Request, key: str, payload: bytes) -> tuple[Reply, list[bytes]]:
@@ -58,8 +65,8 @@ class BucketOperations:
                 return Reply(names=[os.fsencode(name) for name in self._list(key)]), []
             case Operation.URL:
                 return Reply(names=[self._client.url.encode()]), []
-            case Operation.CLOSE:
-                del self._open_objects[request.handle]
+            case Operation.PREFETCH | Operation.CLOSE | Operation.TOLERATE_OUTAGES:
+                self._control_reads(request, key)
             case Operation.UPLOAD:
                 self._uploads.start(key, payload, *request.numbers)
             case Operation.SYNC:
@@ -72,16 +79,22 @@ class BucketOperations:
                 return Reply(self._query(request.operation, key, names)), []
         return Reply(), []
 
+    def _control_reads(self, request: Request, key: str) -> None:
+        match request.operation:
+            case Operation.PREFETCH:
+                self._downloads.prefetch(key, self._version(key), *request.ranges[0])
+            case Operation.CLOSE:
+                del self._open_objects[request.handle]
+            case _:
+                self._client.outages.tolerated_seconds = request.numbers[0]
+
     def _read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        if not key.startswith(f"{_PACKS}/"):
-            return self._downloads.read(key, version, ranges)
         # A new node reads the table at the end of every pack, in the order of their names. One
         # request at a time would delay its first restore by half an hour for each TiB.
-        position = bisect_left(self._sorted_packs, key)
-        if [sum(each) for each in ranges] == [version.size]:
-            self._downloads.prefetch_tails(self._listed_packs(position, _REQUESTS_MAX))
-        # A run numbers its packs in the order of the disk, so a restore continues in the next pack.
-        return self._downloads.read(key, version, ranges, self._listed_packs(position + 1, 1))
+        if key.startswith(f"{_PACKS}/") and [sum(each) for each in ranges] == [version.size]:
+            position = bisect_left(self._sorted_packs, key)
+            self._downloads.prefetch_tails(self._listed_packs(position, _TAILS_AHEAD))
+        return self._downloads.read(key, version, ranges)
 
     def _listed_packs(self, position: int, limit: int) -> list[tuple[str, Version]]:
         keys = self._sorted_packs[position : position + limit]
@@ -136,6 +149,9 @@ class BucketOperations:
         return [*self._listed.get(directory, ()), *subdirectories]
 
     def _find(self, prefix: str) -> dict[str, Version]:
+        return self._client.outages.run(partial(self._find_once, prefix))
+
+    def _find_once(self, prefix: str) -> dict[str, Version]:
         if _is_mutable(prefix):
             return dict(self._client.current_objects(prefix))
         oldest: dict[str, Version] = {}

@@ -66,7 +66,9 @@ class _Job:
     def take_progress(self) -> bool:
         """Return whether the job has made progress since the last call."""
         has_progressed, self._has_progressed = self._has_progressed, False
-        return has_progressed or self._is_loading
+        # A job that waits for the end of an outage has its own deadline.
+        is_waiting = self._operations is not None and self._operations.tolerates_outages
+        return has_progressed or self._is_loading or is_waiting
 
     def close(self) -> None:
         if self._operations is not None:

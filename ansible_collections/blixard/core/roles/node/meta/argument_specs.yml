@@ -191,8 +191,8 @@ argument_specs:
       blixard_backup_buckets:
         description:
           - The S3 buckets for off-site copies, by name. Each has the keys C(endpoint), C(bucket),
-            C(access_key_id) and C(secret_access_key), and optionally C(prefix), C(region) and
-            C(ca_file). Keep the credentials in Ansible Vault.
+            C(access_key_id) and C(secret_access_key), and optionally C(prefix), C(region),
+            C(ca_file), C(storage_class) and C(proxy). Keep the credentials in Ansible Vault.
           - The role writes the bucket files to C(/etc/blixard/backup-buckets), and sets
             C(backup.buckets). A witness gets no bucket.
         type: dict
