@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.problem import Problem, Severity
 
 TARGETS_MAX = 16
+WEBHOOK_FORMATS_LEVEL = 21
+"""Feature level that adds `NotificationTargetSpec.format`."""
 
 
 class TargetType(StrEnum):
@@ -15,6 +19,18 @@ class TargetType(StrEnum):
 
     MAIL = "mail"
     WEBHOOK = "webhook"
+
+
+class WebhookFormat(StrEnum):
+    """The service whose requests a webhook gets. JSON is Blixard's own format."""
+
+    JSON = "json"
+    SLACK = "slack"
+    DISCORD = "discord"
+    TEAMS = "teams"
+    NTFY = "ntfy"
+    GOTIFY = "gotify"
+    PAGERDUTY = "pagerduty"
 
 
 class SmtpSecurity(StrEnum):
@@ -34,6 +50,7 @@ class NotificationTargetSpec(Value, frozen=True):
     :param min_severity: the target gets no events that are less severe.
     :param ca_certificate: the certificates (PEM) to trust instead of the system's CAs.
     :param smtp_port: 0 selects the usual port for `smtp_security`.
+    :param format: the format of a webhook. The default, JSON, is stored as UNSET.
     """
 
     name: str = ""
@@ -46,6 +63,12 @@ class NotificationTargetSpec(Value, frozen=True):
     username: str = ""
     sender: str = ""
     recipients: tuple[str, ...] = ()
+    format: WebhookFormat | UnsetType = UNSET
+
+    @property
+    def webhook_format(self) -> WebhookFormat:
+        """`format`, or its default."""
+        return self.format or WebhookFormat.JSON
 
 
 class NotificationTarget(Value, frozen=True):
@@ -75,6 +98,7 @@ class EventType(StrEnum):
     BACKUP_FAILED = "backup_failed"
     DRILL_FAILED = "drill_failed"
     TEST = "test"
+    REJECTED = "rejected"  # takes the place of an event that the target keeps refusing
 
 
 class Event(Value, frozen=True):

@@ -11,6 +11,10 @@ class DeliveryError(Exception):
     """A target has not accepted a message. The text contains no secret."""
 
 
+class RejectedError(DeliveryError):
+    """A target has refused a message, possibly because of its size or content."""
+
+
 def describe_connection_error(error: BaseException) -> str:
     """Return the cause of a failed connection, from the error and the errors that led to it."""
     chain = [error]

@@ -10,7 +10,7 @@ from email.utils import formatdate
 import aiosmtplib
 
 from blixard.model.notification import SMTP_PORTS, NotificationTargetSpec, SmtpSecurity
-from blixard.notifications.errors import DeliveryError, describe_connection_error
+from blixard.notifications.errors import DeliveryError, RejectedError, describe_connection_error
 from blixard.notifications.message import Message, one_line, plain_text, title
 
 _REPLY_LENGTH_MAX = 200
@@ -51,13 +51,20 @@ async def send_mail(
             tls_context=tls,
         )
     except (aiosmtplib.SMTPException, OSError) as error:
-        raise DeliveryError(_describe(error, password)) from None
+        kind = RejectedError if _is_rejection(error) else DeliveryError
+        raise kind(_describe(error, password)) from None
     finally:
         # aiosmtplib uses asyncio.wait_for, which in Python 3.11 drops a cancellation that arrives
         # together with a reply. The delivery loop would continue, and the daemon could not stop.
         if (task := asyncio.current_task()) is not None and task.cancelling():
             raise asyncio.CancelledError
     return f"the server has refused the recipients {', '.join(sorted(refused))}" if refused else ""
+
+
+def _is_rejection(error: Exception) -> bool:
+    if isinstance(error, aiosmtplib.SMTPSenderRefused):  # The command MAIL announces the size.
+        return error.code == aiosmtplib.SMTPStatus.storage_exceeded
+    return isinstance(error, aiosmtplib.SMTPDataError) and error.code >= 500
 
 
 def _describe(error: Exception, password: str) -> str:

@@ -39,18 +39,22 @@ class Message:
         return hashlib.sha256(" ".join(parts).encode()).hexdigest()[:32]
 
 
-def title(message: Message) -> str:
-    """Return one line with the most urgent event, and the number of the other events."""
-    most_urgent = min(
+def most_urgent(message: Message) -> Event:
+    """Return the most severe event. A cleared problem ranks below all other events."""
+    return min(
         message.events,
         key=lambda event: (
             event.type == EventType.PROBLEM_CLEARED,
             list(Severity).index(event.severity),
         ),
     )
+
+
+def title(message: Message) -> str:
+    """Return one line with the most urgent event, and the number of the other events."""
     others = len(message.events) - 1
     suffix = f" (and {others} more)" if others else ""
-    return f"[Blixard] {_headline(most_urgent)[:TITLE_LENGTH_MAX]}{suffix}"
+    return f"[Blixard] {_headline(most_urgent(message))[:TITLE_LENGTH_MAX]}{suffix}"
 
 
 def plain_text(message: Message) -> str:
@@ -63,19 +67,24 @@ def plain_text(message: Message) -> str:
     return "\n\n".join((*paragraphs, footer)) + "\n"
 
 
-def json_body(message: Message) -> bytes:
-    """Return the body of a webhook request.
+def code_block(text: str) -> str:
+    """Return lines of text for a chat service, which would interpret markup in them.
 
-    Chat services display `text`, and interpret markup in it. A code block disables that markup,
-    apart from the backticks that end the block and the angle brackets of Slack's mentions.
+    A code block disables that markup, apart from the backticks that end the block and the angle
+    brackets of Slack's mentions.
     """
+    return f"```\n{text.translate(_CHAT_MARKUP)}```"
+
+
+def json_body(message: Message) -> bytes:
+    """Return the body of a webhook request in Blixard's own format."""
     return msgspec.json.encode(
         {
             "id": message.id,
             "cluster_id": message.cluster_id,
             "node": message.node,
             "target": message.target,
-            "text": f"```\n{plain_text(message).translate(_CHAT_MARKUP)}```",
+            "text": code_block(plain_text(message)),
             "events": message.events,
             "dropped_events": message.dropped_events,
         }

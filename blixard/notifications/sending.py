@@ -11,6 +11,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.notification import TargetType
 from blixard.model.replicated.notifications import TargetRecord, TargetSecrets, secrets_of
 from blixard.notifications.errors import DeliveryError, describe_connection_error
+from blixard.notifications.formats import webhook_request
 from blixard.notifications.mail import send_mail
 from blixard.notifications.message import Message
 from blixard.notifications.webhook import post_webhook
@@ -35,7 +36,8 @@ async def send(target: TargetRecord, message: Message, secret_box: SecretBox) ->
             )
             if spec.type is TargetType.MAIL:
                 return await send_mail(spec, secrets.password, message, tls)
-            await post_webhook(secrets, message, tls)
+            request = webhook_request(spec.webhook_format, message, routing_key=secrets.password)
+            await post_webhook(secrets, request, tls)
             return ""
     except DeliveryError:
         raise

@@ -420,7 +420,8 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
         # These fields may differ between retries of the same request.
         request = replace(request, now_ms=0, shows="", relays=(), relay_connected=False)
     if isinstance(request, SetNotificationTargetRequest):
-        request = replace(request, url=secrets.fingerprint(request.url))
+        routing_key = secrets.fingerprint(request.routing_key)
+        request = replace(request, url=secrets.fingerprint(request.url), routing_key=routing_key)
     if isinstance(request, FetchVmImageRequest | SetNotificationTargetRequest):
         header_fingerprints = {
             name: secrets.fingerprint(value) for name, value in request.headers.items()

@@ -218,6 +218,7 @@ def put_audit_fields(
     has_new_secrets = old is None or old.secrets.fingerprint != new.secrets.fingerprint
     return (
         f"type={spec.type.value}",
+        *((f"format={spec.format.value}",) if spec.format else ()),
         f"destination={new.destination}",
         *(f"recipient={address}" for address in spec.recipients),
         f"min_severity={spec.min_severity.value}",

@@ -8,6 +8,7 @@ import json
 import socket
 import ssl
 import threading
+from collections.abc import Callable
 from email.message import EmailMessage
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
@@ -56,6 +57,7 @@ class MailServer:
     ) -> None:
         self.messages: list[EmailMessage] = []
         self.refusal = ""
+        self.size_max = 1 << 20
         self._security, self._needs_login = security, tls is not None
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self.port = probe.getsockname()[1]
@@ -107,6 +109,8 @@ class MailServer:
             return "530 log in first"
         if self.refusal:
             return self.refusal
+        if len(envelope.content) > self.size_max:
+            return "552 message too large"
         self.messages.append(
             email.message_from_bytes(envelope.content, policy=email.policy.default)
         )
@@ -125,6 +129,8 @@ class WebhookServer:
         self.messages: list[dict[str, Any]] = []
         self.requests: list[tuple[str, dict[str, str]]] = []
         self.status = 200
+        self.accepts: Callable[[dict[str, Any]], bool] = lambda body: True
+        """Other bodies get the status 400. A body of plain text is passed as the field `text`."""
         self.answering = threading.Event()
         """While this event is clear, the server hangs."""
         self.answering.set()
@@ -132,10 +138,13 @@ class WebhookServer:
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
-                body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                text = self.rfile.read(int(self.headers["Content-Length"])).decode()
+                body = (
+                    json.loads(text) if "json" in self.headers["Content-Type"] else {"text": text}
+                )
                 owner.requests.append((self.path, dict(self.headers)))
                 owner.answering.wait()
-                if (status := owner.status) < 300:
+                if (status := owner.status if owner.accepts(body) else 400) < 300:
                     owner.messages.append(body)
                 self.send_response(status)
                 self.send_header("Location", "/elsewhere")

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Annotated
 
 import typer
+from msgspec import UNSET
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
@@ -17,6 +18,7 @@ from blixard.model.notification import (
     NotificationTargetSpec,
     SmtpSecurity,
     TargetType,
+    WebhookFormat,
 )
 from blixard.model.problem import Severity
 from blixard.model.requests import NotificationTargetReply
@@ -119,6 +121,24 @@ async def set_webhook(
             help="File with one HTTP header per line, as in 'Authorization: Bearer TOKEN'.",
         ),
     ] = None,
+    format_: Annotated[
+        WebhookFormat,
+        typer.Option(
+            "--format",
+            metavar="FORMAT",
+            help="Service behind the URL: slack, discord, teams, ntfy, gotify or pagerduty. json "
+            "is Blixard's own format.",
+        ),
+    ] = WebhookFormat.JSON,
+    routing_key: Annotated[
+        str | None,
+        typer.Option(
+            "--routing-key-file",
+            metavar="FILE",
+            parser=text_file,
+            help="File with PagerDuty's integration key. Give it together with --url-file.",
+        ),
+    ] = None,
     ca_certificate: CaCertificate = None,
     min_severity: MinSeverity = Severity.INFO,
 ) -> None:
@@ -129,15 +149,20 @@ async def set_webhook(
 
     Examples:
         blixard notification set-webhook chat --url-file url --min-severity warning
+        blixard notification set-webhook chat --url-file url --format discord
     """
     spec = NotificationTargetSpec(
         name=name,
         type=TargetType.WEBHOOK,
+        format=UNSET if format_ is WebhookFormat.JSON else format_,
         min_severity=min_severity,
         ca_certificate=ca_certificate or "",
     )
     reply = await session.client.set_notification_target(
-        spec, url=(url or "").strip(), headers=_parse_headers(headers or "")
+        spec,
+        url=(url or "").strip(),
+        headers=_parse_headers(headers or ""),
+        routing_key=(routing_key or "").strip(),
     )
     _show_saved(session, name, reply)
 
@@ -213,7 +238,7 @@ def _table(targets: Iterable[NotificationTarget]) -> str:
         (
             (
                 target.spec.name,
-                target.spec.type.value,
+                (target.spec.format or target.spec.type).value,
                 target.destination,
                 ", ".join(target.spec.recipients),
                 target.spec.min_severity.value,

@@ -22,6 +22,7 @@ class NotificationCalls(Calls):
         password: str = "",
         url: str = "",
         headers: Mapping[str, str] | None = None,
+        routing_key: str = "",
         dry_run: bool = False,
     ) -> r.NotificationTargetReply:
         """Create a notification target, or replace all of its settings.
@@ -29,7 +30,12 @@ class NotificationCalls(Calls):
         Omitted secrets are kept if the settings of the connection stay the same.
         """
         request = r.SetNotificationTargetRequest(
-            spec=spec, password=password, url=url, headers=dict(headers or {}), dry_run=dry_run
+            spec=spec,
+            password=password,
+            url=url,
+            headers=dict(headers or {}),
+            dry_run=dry_run,
+            routing_key=routing_key,
         )
         return await self._unary(request, r.NotificationTargetReply)
 

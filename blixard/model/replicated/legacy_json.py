@@ -16,6 +16,7 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"add":null,"remove":null}',
     b',"data_lost":false}',
     b',"keep_volumes":false}',
+    b',"routing_key":""}',
     b',"old_disk":""}',
     b',"confirm_off":false}',
     b',"probe_mib_per_second":0}',

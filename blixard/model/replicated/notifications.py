@@ -17,7 +17,10 @@ ProblemKey = tuple[str, str]
 
 
 class TargetSecrets(Value, frozen=True):
-    """The plaintext of `TargetRecord.secrets`, which is encrypted as JSON."""
+    """The plaintext of `TargetRecord.secrets`, which is encrypted as JSON.
+
+    :param password: the password for the mail server, or the routing key for PagerDuty.
+    """
 
     password: str = ""
     url: str = ""

@@ -9,8 +9,8 @@ from blixard.model.notification import NotificationTarget, NotificationTargetSpe
 class SetNotificationTargetRequest(Value, frozen=True):
     """Creates a target, or replaces all of its settings.
 
-    An empty `password` keeps the stored password, and an empty `url` keeps the stored URL and
-    headers. That is allowed only if the settings of the connection stay the same.
+    An empty `password` keeps the stored password, and an empty `url` keeps the stored URL,
+    headers and routing key. That is allowed only if the settings of the connection stay the same.
     """
 
     spec: NotificationTargetSpec = NotificationTargetSpec()
@@ -18,6 +18,7 @@ class SetNotificationTargetRequest(Value, frozen=True):
     url: str = ""
     headers: dict[str, str] = {}
     dry_run: bool = False
+    routing_key: str = ""
 
     def __repr__(self) -> str:
         return f"SetNotificationTargetRequest(spec={self.spec!r})"

@@ -6,12 +6,14 @@ import asyncio
 from typing import NamedTuple
 
 import structlog
+from msgspec import to_builtins
 
 from blixard.model.errors import BlixardError
-from blixard.model.notification import Event
+from blixard.model.notification import Event, EventType
 from blixard.model.problem import Problem
 from blixard.model.replicated.notifications import TargetRecord
-from blixard.notifications.errors import DeliveryError
+from blixard.notifications.errors import DeliveryError, RejectedError
+from blixard.notifications.fallbacks import candidates
 from blixard.notifications.message import Message
 from blixard.notifications.sending import send
 from blixard.reconcile.notifications.ports import NotificationPorts
@@ -24,7 +26,7 @@ QUORUM_TIMEOUT_SECONDS = 3.0
 class Attempt(NamedTuple):
     """The result of sending a message. A delivered message has an error if a recipient lacks it."""
 
-    is_delivered: bool
+    delivered_events: int
     error: str
 
 
@@ -32,26 +34,42 @@ async def attempt_delivery(
     ports: NotificationPorts,
     target: TargetRecord,
     events: tuple[Event, ...],
+    *,
+    failures: int,
     dropped_events: int = 0,
 ) -> Attempt:
-    """Send events to a target as one message, and log and count the result."""
-    name = target.spec.name
+    """Send as many of the oldest events as the target accepts in one message.
+
+    :param failures: the number of consecutive attempts that have failed.
+    """
+    spec = target.spec
     message = Message(
         cluster_id=ports.state().cluster_id,
         node=ports.node,
-        target=name,
+        target=spec.name,
         events=events,
         dropped_events=dropped_events,
     )
-    try:
-        attempt = Attempt(is_delivered=True, error=await send(target, message, ports.secrets))
-    except DeliveryError as error:
-        attempt = Attempt(is_delivered=False, error=str(error))
+    attempt = Attempt(0, "")
+    for candidate in candidates(spec, message, failures):
+        try:
+            attempt = Attempt(len(candidate.events), await send(target, candidate, ports.secrets))
+        except DeliveryError as error:
+            attempt = Attempt(0, str(error))
+            if isinstance(error, RejectedError):
+                continue
+        break
     if attempt.error:
-        _log.warning("failed to send a notification", target=name, error=attempt.error)
+        _log.warning("failed to send a notification", target=spec.name, error=attempt.error)
+    elif candidate.events[0].type == EventType.REJECTED:
+        _log.warning(
+            "a notification target has rejected an event",
+            target=spec.name,
+            rejected=to_builtins(events[0]),
+        )
     else:
-        _log.info("notification sent", target=name, events=len(events))
-    ports.on_attempt(name, not attempt.error)
+        _log.info("notification sent", target=spec.name, events=attempt.delivered_events)
+    ports.on_attempt(spec.name, not attempt.error)
     return attempt
 
 

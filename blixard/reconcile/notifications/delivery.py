@@ -14,8 +14,6 @@ from blixard.reconcile.notifications.attempts import attempt_delivery, has_quoru
 from blixard.reconcile.notifications.ports import NotificationPorts
 from blixard.reconcile.notifications.reporting import commit_report
 
-EVENTS_PER_MESSAGE_MAX = 200
-
 
 class QueueDelivery:
     """The delivery loop of the target `name`."""
@@ -57,23 +55,35 @@ class QueueDelivery:
             target, pending = self._target(), self._pending()
             if target is None or not pending:
                 return
-            if not await self._deliver(target, pending[:EVENTS_PER_MESSAGE_MAX]):
-                await self._wait_for_retry(target)
-            elif len(pending) <= EVENTS_PER_MESSAGE_MAX:
+            delivered_events = await self._deliver(target, pending)
+            if delivered_events == len(pending):
                 return
+            if delivered_events:
+                await asyncio.sleep(
+                    timers.TICK_SECONDS
+                )  # Chat services limit the rate of messages.
+            else:
+                await self._wait_for_retry(target)
 
-    async def _deliver(self, target: TargetRecord, group: list[QueuedEvent]) -> bool:
-        events = tuple(queued.event for queued in group)
-        attempt = await attempt_delivery(self._ports, target, events, target.dropped_events)
+    async def _deliver(self, target: TargetRecord, pending: list[QueuedEvent]) -> int:
+        """Send one message, and return the number of events that have left the queue."""
+        events = tuple(queued.event for queued in pending)
+        count, error = await attempt_delivery(
+            self._ports,
+            target,
+            events,
+            failures=target.failures,
+            dropped_events=target.dropped_events,
+        )
         report = ReportDelivery(
             name=self._name,
             revision=target.revision,
-            last_number=group[-1].number if attempt.is_delivered else 0,
+            last_number=pending[count - 1].number if count else 0,
             dropped_events=target.dropped_events,
-            error=attempt.error,
+            error=error,
         )
         await commit_report(self._ports.propose, report)
-        return attempt.is_delivered
+        return count
 
     async def _wait_for_retry(self, failed: TargetRecord) -> None:
         """Pause after a failure. New settings or a successful test end the pause."""

@@ -50,9 +50,10 @@ class QuorumLossReporter:
                 target, events = self._ports.state().notifications.targets.get(name), tuple(pending)
                 if target is None or not events:
                     continue
-                if (await attempt_delivery(self._ports, target, events)).is_delivered:
+                count, _ = await attempt_delivery(self._ports, target, events, failures=failures)
+                if count:
                     failures = 0
-                    while pending and pending[0] in events:
+                    while pending and pending[0] in events[:count]:
                         pending.popleft()
                 else:
                     failures += 1

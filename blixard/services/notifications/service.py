@@ -16,6 +16,7 @@ from blixard.model.notification import (
     NotificationTarget,
     NotificationTargetSpec,
     TargetType,
+    WebhookFormat,
 )
 from blixard.model.problem import Severity
 from blixard.model.replicated import notifications as n
@@ -34,6 +35,8 @@ async def set_notification_target(
     """Create a target, or replace its settings."""
     node_ctx, spec = ctx.node_ctx, request.spec
     refuse_in_rehearsal(node_ctx.state, "notification targets")
+    if spec.format is WebhookFormat.JSON:
+        spec = replace(spec, format=msgspec.UNSET)
 
     def decide(state: ClusterState) -> Decision:
         old = state.notifications.targets.get(spec.name)
@@ -149,7 +152,9 @@ def _requested_secrets(
     spec = request.spec
     is_mail = spec.type is TargetType.MAIL
     if request.password or request.url or (is_mail and not spec.username):
-        return n.TargetSecrets(request.password, request.url, request.headers)
+        return n.TargetSecrets(
+            request.password or request.routing_key, request.url, request.headers
+        )
     # Otherwise a caller could change the server, and receive the stored secrets there.
     if old is None or _connection(old.spec) != _connection(spec):
         raise invalid(
@@ -162,7 +167,9 @@ def _requested_secrets(
 
 def _connection(spec: NotificationTargetSpec) -> NotificationTargetSpec:
     """Return the settings that decide which server receives the secrets."""
-    return replace(spec, min_severity=Severity.INFO, sender="", recipients=())
+    # Only PagerDuty has a secret of its own, so the other formats can share their secrets.
+    format_ = spec.format if spec.format is WebhookFormat.PAGERDUTY else msgspec.UNSET
+    return replace(spec, min_severity=Severity.INFO, sender="", recipients=(), format=format_)
 
 
 def _destination(spec: NotificationTargetSpec, url: str) -> str:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError
-from blixard.model.notification import TargetType
+from blixard.model.notification import TargetType, WebhookFormat
 from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import Power, VmState
@@ -189,6 +189,7 @@ class _PlayBuilder:
             "password": bool(spec.username),
             "url": spec.type is TargetType.WEBHOOK,
             "headers": bool(target.header_names),
+            "routing_key": spec.format is WebhookFormat.PAGERDUTY,
         }
         for secret in filter(is_used.get, is_used):
             description = f"the {secret} of notification target {spec.name}"

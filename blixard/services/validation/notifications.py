@@ -12,7 +12,12 @@ from urllib.parse import urlsplit
 
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.notification import NotificationTargetSpec, SmtpSecurity, TargetType
+from blixard.model.notification import (
+    NotificationTargetSpec,
+    SmtpSecurity,
+    TargetType,
+    WebhookFormat,
+)
 from blixard.model.syntax import validate
 from blixard.model.syntax.rule import Rule, check_fields, optional
 from blixard.services.validation.bmc import CA_CERTIFICATE, PORT, check_host
@@ -87,6 +92,7 @@ SET_REQUEST_RULES = {
     "password": Rule(_check_password),
     "url": optional(Rule(_check_url, {"pattern": f"^{_URL.pattern}$"})),
     "headers": Rule(_check_headers),
+    "routing_key": Rule(_check_password),
 }
 
 
@@ -99,12 +105,15 @@ def check_set_request(request: r.SetNotificationTargetRequest) -> None:
         _check_mail(request)
     else:
         _check_webhook(request)
+    _check_routing_key(request)
 
 
 def _check_mail(request: r.SetNotificationTargetRequest) -> None:
     spec = request.spec
     if request.url or request.headers:
         raise invalid("url" if request.url else "headers", "applies only to a webhook")
+    if spec.webhook_format is not WebhookFormat.JSON:
+        raise invalid("spec.format", "applies only to a webhook")
     for name in _REQUIRED_MAIL_FIELDS:
         if not getattr(spec, name):
             raise invalid(f"spec.{name}", "missing: required for mail")
@@ -127,3 +136,13 @@ def _check_webhook(request: r.SetNotificationTargetRequest) -> None:
         raise invalid("url", "missing: required with headers")
     if "@" in urlsplit(request.url).netloc and "authorization" in map(str.lower, request.headers):
         raise invalid("headers", "Authorization cannot be combined with a login in the URL")
+
+
+def _check_routing_key(request: r.SetNotificationTargetRequest) -> None:
+    if request.spec.format is not WebhookFormat.PAGERDUTY:
+        if request.routing_key:
+            raise invalid("routing_key", "applies only to the format pagerduty")
+    elif request.url and not request.routing_key:
+        raise invalid("routing_key", "missing: give the integration key together with the URL")
+    elif request.routing_key and not request.url:
+        raise invalid("url", "missing: usually https://events.pagerduty.com/v2/enqueue")

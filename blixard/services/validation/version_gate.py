@@ -17,6 +17,7 @@ from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.list_edits import LIST_EDITS_LEVEL
+from blixard.model.notification import WEBHOOK_FORMATS_LEVEL, NotificationTargetSpec
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
@@ -97,6 +98,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
     if isinstance(request, r.SetPoolRequest) and (request.spec.is_rbd or request.ceph_key):
         yield "spec.driver", c.RBD_LEVEL
+    if isinstance(spec, NotificationTargetSpec) and spec.format:
+        yield "spec.format", WEBHOOK_FORMATS_LEVEL
     if isinstance(spec, PoolSpec):
         yield from (
             (f"spec.{name}", CEPH_OPTIONS_LEVEL) for name in CEPH_OPTIONS if getattr(spec, name)

@@ -9,7 +9,7 @@ import { Expression } from "./yaml.js";
  * Secrets are never displayed: the task reads variables, and the command reads files.
  * @type {Mapping}
  */
-function setTarget({ spec, password, url, headers }) {
+function setTarget({ spec, password, url, headers, routing_key }) {
   const { name, type, ca_certificate, sender, recipients, ...settings } = spec;
   const hasHeaders = !isEmpty(headers);
   const options = nonEmpty({
@@ -17,6 +17,7 @@ function setTarget({ spec, password, url, headers }) {
     password: password && new Expression("smtp_password"),
     url: url && new Expression("webhook_url"),
     headers: hasHeaders && new Expression("webhook_headers"),
+    routing_key: routing_key && new Expression("routing_key"),
   });
   const flags = nonEmpty({
     ...settings,
@@ -25,6 +26,7 @@ function setTarget({ spec, password, url, headers }) {
     password_file: password && "smtp-password",
     url_file: url && "webhook-url",
     headers_file: hasHeaders && "webhook-headers",
+    routing_key_file: routing_key && "routing-key",
     server_ca_file: ca_certificate && "-",
   });
   return {

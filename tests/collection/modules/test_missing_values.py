@@ -43,7 +43,7 @@ HARMLESS = {
     "NODE": "reason",
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers "
-    "public_headers min_severity smtp_port smtp_security",
+    "public_headers min_severity smtp_port smtp_security format routing_key",
     "OFFSITE_COPY": "store node every cluster_state paused",
     "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
     "ORPHANED_DISK_INFO": "node",

@@ -21,6 +21,10 @@ def test_a_target_is_set_idempotently_and_its_secrets_are_never_returned(task: T
         narrowed = hook(min_severity="critical")
         assert narrowed["changed"] and narrowed["target"]["header_names"] == ["X-Key"]
         assert hook(fails=True, sender="a@example.com")["error"]["code"] == "invalid_argument"
+        pager = partial(hook, format="pagerduty", url=server.url, routing_key="routing-secret\n")
+        results = [pager(check=check) for check in (True, False, False)]
+        assert [result["changed"] for result in results] == [True, True, False]
+        assert "pagerduty" in results[0]["diff"]["after"] and "routing-secret" not in str(results)
 
         removals = [hook(state="absent", check=check)["changed"] for check in (True, False, False)]
         assert removals == [True, True, False]

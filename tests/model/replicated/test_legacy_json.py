@@ -67,6 +67,7 @@ FIELDS_OF_LEVEL_21 = {
     r.DeleteOldDiskRequest: {"data_lost"},
     r.RestoreVmRequest: {"keep_volumes"},
     r.RecoverVmRequest: {"old_disk"},
+    r.SetNotificationTargetRequest: {"routing_key"},
     r.CheckVmDisksRequest: {"confirm_off", "old_disk"},
 }
 

@@ -7,7 +7,7 @@ import { ParsedField } from "../vm/form-fields.js";
 import { parseList } from "../vm/form-request.js";
 
 /** @typedef {Schema<"NotificationTargetSpec">} Spec */
-/** @typedef {{password: string, url: string, headers: Record<string, string>}} Secrets */
+/** @typedef {{password: string, url: string, headers: Record<string, string>, routing_key: string}} Secrets */
 /** @typedef {(field: keyof Spec) => {name: string, value: unknown, onChange: (value: unknown) => void}} Bind */
 /** @typedef {{spec: Spec, bind: Bind, isNew: boolean, secrets: Secrets, onSecrets: (change: Partial<Secrets>) => void}} FieldsProps */
 
@@ -30,6 +30,15 @@ const BLANK = {
 const TYPES = [
   { value: "mail", label: "Mail" },
   { value: "webhook", label: "Webhook" },
+];
+const FORMATS = [
+  { value: "json", label: "Blixard's JSON" },
+  { value: "slack", label: "Slack" },
+  { value: "discord", label: "Discord" },
+  { value: "teams", label: "Microsoft Teams" },
+  { value: "ntfy", label: "ntfy" },
+  { value: "gotify", label: "Gotify" },
+  { value: "pagerduty", label: "PagerDuty" },
 ];
 const SEVERITIES = [
   { value: "info", label: "All events" },
@@ -59,11 +68,13 @@ function parseHeaders(text) {
  * @param {Secrets} secrets
  * @param {boolean} isNew
  */
-function requestFor(spec, { password, url, headers }, isNew) {
+function requestFor({ format = "json", ...spec }, { password, url, headers, routing_key }, isNew) {
   const { name, type, min_severity, ca_certificate } = spec;
   if (!name) return null;
   if (type === "mail") return spec.smtp_host && spec.sender && spec.recipients.length ? { spec, password } : null;
-  return url || !isNew ? { spec: { name, type, min_severity, ca_certificate }, url, headers } : null;
+  if (isNew && !url) return null;
+  const settings = { name, type, min_severity, ca_certificate, ...(format !== "json" && { format }) };
+  return { spec: settings, url, headers, ...(format === "pagerduty" && { routing_key }) };
 }
 
 /** @param {FieldsProps} props */
@@ -89,12 +100,17 @@ function MailFields({ spec, bind, isNew, secrets, onSecrets }) {
 }
 
 /** @param {FieldsProps} props */
-function WebhookFields({ isNew, secrets, onSecrets }) {
+function WebhookFields({ spec, bind, isNew, secrets, onSecrets }) {
   const initial = Object.entries(secrets.headers).map(([name, value]) => `${name}: ${value}`);
+  const routingKey = html`<${TextField} label="Integration key" name="routing_key" type="password" required=${isNew}
+    autocomplete="new-password" placeholder=${isNew ? "" : "Unchanged"} value=${secrets.routing_key}
+    onChange=${(/** @type {string} */ key) => onSecrets({ routing_key: key.trim() })} />`;
   return html`
+    <${SelectField} label="Format" options=${FORMATS} ...${bind("format")} value=${spec.format ?? "json"} />
     <${TextField} label="URL" name="url" required=${isNew} placeholder=${isNew ? "https://" : "Unchanged"}
       hint="Stored encrypted, and never shown again." value=${secrets.url}
       onChange=${(/** @type {string} */ url) => onSecrets({ url })} />
+    ${spec.format === "pagerduty" && routingKey}
     <${ParsedField} label="Headers" name="headers" rows=${2} parse=${parseHeaders} initial=${initial.join("\n")}
       hint="One header per line. Entering a URL replaces the stored headers." invalid="Write each line as Name: value."
       onChange=${(/** @type {Record<string, string>} */ headers) => onSecrets({ headers })} />
@@ -104,7 +120,7 @@ function WebhookFields({ isNew, secrets, onSecrets }) {
 /** @param {{old?: Spec, names?: string[], onClose: () => void}} props Without `old`, the dialog creates a target. */
 export function TargetDialog({ old, names = [], onClose }) {
   const [spec, setSpec] = useState(old ?? BLANK);
-  const [secrets, setSecrets] = useState(/** @type {Secrets} */ ({ password: "", url: "", headers: {} }));
+  const [secrets, setSecrets] = useState(/** @type {Secrets} */ ({ password: "", url: "", headers: {}, routing_key: "" }));
   /** @type {Bind} */
   const bind = (field) => ({
     name: `spec.${field}`,

@@ -14,7 +14,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._text import header_map, password_text
 
 SETTINGS = (
-    *("name", "type", "min_severity", "ca_certificate"),
+    *("name", "type", "min_severity", "ca_certificate", "format"),
     *("smtp_host", "smtp_port", "smtp_security", "username", "sender", "recipients"),
 )
 
@@ -40,6 +40,11 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "headers": _headers(params),
         "dry_run": check_mode,
     }
+    # Older daemons refuse these fields, even with their default values.
+    if params["format"] == "json":
+        del request["spec"]["format"]
+    if params["routing_key"]:
+        request["routing_key"] = params["routing_key"].strip()
     reply = client.call("NotificationService/SetNotificationTarget", request)
     after = _diff_fields(reply["target"], "(new)" if reply["secrets_changed"] else "(stored)")
     warnings = reset_warnings(subject, _reset_options(params, before, after))

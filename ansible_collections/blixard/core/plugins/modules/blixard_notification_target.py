@@ -76,6 +76,15 @@ options:
     description: Like O(headers), but Ansible does not hide the values. The webhook gets the headers of both options.
     type: dict
     version_added: "0.17.0"
+  format:
+    description: The service behind O(url). The default is V(json), Blixard's own format.
+    type: str
+    choices: [json, slack, discord, teams, ntfy, gotify, pagerduty]
+    version_added: "0.17.0"
+  routing_key:
+    description: The integration key for O(format=pagerduty), which is stored encrypted. Required with O(url).
+    type: str
+    version_added: "0.17.0"
 attributes:
   check_mode:
     support: full
