@@ -1,6 +1,6 @@
 """Restores from a bucket need few requests at any age, and survive outages and kills.
 
-The disks are real qcow2 files, because a resumed restore relies on what QEMU has flushed.
+Two tests use real qcow2 files, because a resumed restore relies on what QEMU has flushed.
 """
 
 from __future__ import annotations

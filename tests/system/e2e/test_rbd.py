@@ -13,6 +13,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from blixard.backups.transfer import CHECKPOINT_BYTES
 from blixard.client import Client
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model import requests as r
@@ -20,6 +21,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.problem import ProblemKind
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
+from blixard.services.backup.restore_journal import find_journals
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector, virsh
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
@@ -199,7 +201,7 @@ def test_an_interrupted_restore_leaves_no_image(
 ) -> None:
     client = site.client
     name = site.start(interruption, pool="", disk_mib=16, disks=(DiskSpec("data", 512),))
-    write_as_guest(name, 5, 0, 400 * MIB, disk=VOLUME)
+    write_as_guest(name, 5, 0, CHECKPOINT_BYTES - MIB, disk=VOLUME)  # too little to be kept
     client.backup_vm(name)
     request = r.RestoreVmRequest(name=name, new_name=f"{name}-copy", pool=POOL)
     operation = client.start_backup_operation(request)
@@ -216,6 +218,23 @@ def test_an_interrupted_restore_leaves_no_image(
         node.start()
     assert client.wait_operation(operation.id).state is not OperationState.COMPLETED
     wait_until(site.images, "no image is left", SECONDS, holds=lambda images: not images)
+
+
+def test_a_killed_restore_continues_in_the_same_image(site: Site, node: DaemonProcess) -> None:
+    client = site.client
+    name = site.start("resumed", pool="", disk_mib=16, disks=(DiskSpec("resumed", 512),))
+    write_as_guest(name, 5, 0, 500 * MIB, disk=VOLUME)
+    client.backup_vm(name)
+    client.start_backup_operation(r.RestoreVmRequest(name=name, new_name=f"{name}-copy", pool=POOL))
+    ((_, journal),) = wait_until(
+        lambda: find_journals(node.data_dir / "vms"), "a checkpoint", SECONDS, poll_seconds=0.01
+    )
+    node.kill()
+    node.start()
+    assert site.used_bytes(f"{journal.volumes[0]}.draft") >= CHECKPOINT_BYTES
+    copy = client.restore_vm(name, new_name=f"{name}-copy", pool=POOL)
+    assert client.volume(copy.spec.disks[0].volume).uuid == journal.volumes[0]
+    site.check_content(journal.volumes[0], f"5 0 {500 * MIB}")
 
 
 def test_a_full_pool_stalls_only_its_guests_and_its_disks_can_be_deleted(site: Site) -> None:
