@@ -293,6 +293,8 @@ MODULES = {
         'url': {'type': 'str'},
         'headers': {'type': 'dict'},
         'public_headers': {'type': 'dict'},
+        'format': {'type': 'str', 'choices': ['json', 'slack', 'discord', 'teams', 'ntfy', 'gotify', 'pagerduty']},
+        'routing_key': {'type': 'str'},
     },
     'blixard_offsite_copy': {
         'name': {'type': 'str', 'required': True},
