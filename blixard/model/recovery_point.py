@@ -116,21 +116,14 @@ def best_point(points: Iterable[RecoveryPoint]) -> RecoveryPoint | None:
 def endangered_point(
     points: Iterable[RecoveryPoint], is_deleted: Callable[[RecoveryPoint], bool]
 ) -> RecoveryPoint | None:
-    """Return the best reachable point if a deletion would remove it and leave no equal point.
+    """Return the best reachable point if a deletion would remove it.
 
     Such a deletion needs the caller's confirmation. While the VM's own disks are usable, deleting
-    any other point returns None.
+    any other point returns None. An equal point is no substitute, because a concurrent deletion
+    could remove that point for the same reason.
     """
-    reachable = [point for point in rank_points(points) if point.reachable]
-    if not reachable or not is_deleted(best := reachable[0]):
-        return None
-    successor = next((point for point in reachable if not is_deleted(point)), None)
-    has_equal = (
-        successor is not None
-        and successor.at_ms >= best.at_ms
-        and (successor.verdict.is_good or successor.verdict is best.verdict)
-    )
-    return None if has_equal else best
+    best = next((point for point in rank_points(points) if point.reachable), None)
+    return best if best is not None and is_deleted(best) else None
 
 
 def describe_point(point: RecoveryPoint) -> str:
