@@ -8,6 +8,7 @@ that a dead host has open.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from urllib.parse import urlsplit
 
@@ -17,11 +18,12 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.ceph_fencing import fence_previous_node
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.ceph_clients import blocklisted_disks
-from blixard.state.pools.disks import disks_of
+from blixard.state.pools.disks import StoredDisk, disks_of
 from blixard.state.pools.locks import (
     client_wait_message,
     is_wait_message,
@@ -55,7 +57,9 @@ class ForeignClientCheck:
         # An automatic failover has just fenced the writers, and no other client may hold it up.
         if vm.current_attempt and vm.report.state is VmState.CREATING:
             return
-        if not (use := await self._describe_use(vm)):
+        state = self._ports.state()
+        use = await describe_foreign_use(self._ports.pools, state, blocklisted_disks(state, vm))
+        if not use:
             return
         if self._request != vm.power_generation:
             self._request = vm.power_generation
@@ -68,15 +72,18 @@ class ForeignClientCheck:
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOCKED)
 
-    async def _describe_use(self, vm: VmRecord) -> str:
-        state = self._ports.state()
-        for disk in blocklisted_disks(state, vm):
-            pool, path = state.pools[disk.location.pool], str(self._ports.pools.paths.disk(disk))
-            hosts = {client.host for client in await self._ports.pools.users(pool, path)}
-            if hosts and (others := hosts - await in_thread(own_addresses)):
-                names = " and ".join(_describe_host(state, host) for host in sorted(others))
-                return f"{disk.description} is open on {names}"
-        return ""
+
+async def describe_foreign_use(
+    pools: PoolAccess, state: ClusterState, disks: Iterable[StoredDisk]
+) -> str:
+    """Say which other host has one of these RBD images open, or return ''."""
+    for disk in disks:
+        pool, path = state.pools[disk.location.pool], str(pools.paths.disk(disk))
+        hosts = {client.host for client in await pools.users(pool, path)}
+        if hosts and (others := hosts - await in_thread(own_addresses)):
+            names = " and ".join(_describe_host(state, host) for host in sorted(others))
+            return f"{disk.description} is open on {names}"
+    return ""
 
 
 async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:

@@ -18,7 +18,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Manifest
 from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.operation import OperationKind
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
 from blixard.model.replicated.commands import POOL_RESTORES_LEVEL
@@ -29,6 +29,7 @@ from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots
+from blixard.reconcile.vm.disk_locks import describe_foreign_use
 from blixard.security import secretbox
 from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.operations import (
@@ -48,6 +49,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.register import created_vm
 from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
+from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import access_blocker, disks_of
 
 
@@ -127,7 +129,7 @@ class RestoreService:
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
-            await _check_no_foreign_snapshots(node_ctx, planned_vm)
+            await _check_replaced_disks(node_ctx, planned_vm)
             writer = RestoreWriter(
                 node_ctx,
                 handle,
@@ -269,8 +271,8 @@ async def _decrypt_user_data(
     return box.open(sealed, user_data_of(manifest.backup.uuid))
 
 
-async def _check_no_foreign_snapshots(node_ctx: NodeContext, planned_vm: VmRecord) -> None:
-    """Reject the restore if it would replace a disk that has an operator's snapshots."""
+async def _check_replaced_disks(node_ctx: NodeContext, planned_vm: VmRecord) -> None:
+    """Refuse to replace a disk that has an operator's snapshots, or that another host uses."""
     state = node_ctx.state
     if (old := state.vms.get(planned_vm.uuid)) is None or not planned_vm.restoring:
         return
@@ -289,6 +291,17 @@ async def _check_no_foreign_snapshots(node_ctx: NodeContext, planned_vm: VmRecor
         "the restore",
         lambda name: name not in own,
     )
+    if old.node != node_ctx.node:  # The caller has confirmed that the VM's host is off.
+        return
+    images = [disk for disk in blocklisted_disks(state, old) if disk in replaced]
+    if images and (use := await describe_foreign_use(node_ctx.guest_ports().pools, state, images)):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{use}, and may have newer data than the backup: shut down the guest or end the "
+            "program on that host, or restore under a new name",
+            field="replace",
+            reason=Reason.DISK_LOCKED,
+        )
 
 
 async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestorePlan) -> None:
