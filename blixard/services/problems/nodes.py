@@ -17,7 +17,10 @@ from blixard.state.migration.drain import is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
 
 MEMORY_USED_MAX = 0.95
-_SYNC_CLOCK = "run 'timedatectl set-ntp true' or 'chronyc makestep'"
+_SYNC_CLOCK = (
+    "run 'timedatectl set-ntp true', after installing chrony if the host has no time service. If "
+    "chrony is already running, run 'chronyc makestep'"
+)
 
 
 def _problem(

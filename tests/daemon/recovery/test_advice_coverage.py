@@ -1,4 +1,4 @@
-"""Each kind of problem that advises a ``blixard`` command has a test that follows the advice.
+"""Each kind of problem that advises a command has a test that follows the advice.
 
 Such a test provokes the problem, runs the printed command, and checks that the problem clears and
 that the newest good data still exists. In this directory, a test counts for each kind that it
@@ -15,6 +15,7 @@ from tests.services.problems.test_rules import CASES, after
 from tests.support.remedies import advised_commands
 
 DIRECTORY = Path(__file__).parent
+HOST_TESTS = DIRECTORY.parents[1] / "system/lab/test_host_advice.py"
 
 LAB = "../system/lab/test_host_problems.py"
 TESTED_ELSEWHERE = {
@@ -34,7 +35,7 @@ HOST_COMMANDS = {
     "pool_degraded": {"ceph"},
     "relay_unreachable": {"systemctl"},
 }
-"""The kinds that advise only other programs. These would act on the machine that runs the tests."""
+"""The kinds that advise only other programs. `HOST_TESTS` runs these on lab hosts."""
 WITHOUT_COMMANDS = {
     "image_damaged",
     "pool_space_low",
@@ -65,6 +66,8 @@ def test_registered_tests_exist() -> None:
         path, name = test_id.split("::")
         source = (DIRECTORY.parent / path).read_text()
         assert f"def {name}(" in source and f'"{kind}"' in source, test_id
+    for kind in HOST_COMMANDS:
+        assert f'"{kind}"' in HOST_TESTS.read_text(), kind
 
 
 def test_exempt_kinds_advise_no_other_command() -> None:
