@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import math
+import re
 import statistics
 from dataclasses import dataclass
 
@@ -22,10 +23,15 @@ REMEDIES = {
     "backup": "Check the store's mount and its key in backup.keys: blixard vm backup stores.",
     "replication": "Check the migration port and the free space of the other nodes.",
     "pool": "Check blixard pool show. Mount a directory pool read-write, and install qemu-block-extra for an RBD pool.",
-    "network": "Check the bridge, its uplink and the switch's VLANs. VXLAN needs UDP port 4789, and nat needs port 67.",
+    "network": "Check blixard network show, and journalctl -u blixardd on the host.",
     "migration": "Check that the migration ports (7004 to 7020 by default) are open, and journalctl -u blixardd on both hosts.",
     "fencing": "Choose a host without other guests, and check blixard cluster ha status.",
     "cleanup": "Remove the cause, and run the playbook with -e blixard_verify_cleanup_only=true.",
+}
+NETWORK_REMEDIES = {
+    "bridge": "Check the bridge, its uplink and the switch's VLANs.",
+    "vxlan": "Open UDP port 4789 between the hosts.",
+    "nat": "Let the host's firewall accept DHCP (UDP port 67) from the network's bridge.",
 }
 MTU_REMEDY = "Set the same MTU on the hosts' interfaces and bridges, and on the switches between them."
 CORRUPTION_REMEDY = "Test the memory and the disks of the hosts before you store data on them."
@@ -55,7 +61,7 @@ class Context:
     def row(self, status, detail, remedy="", check="", subject="", **figures):
         if status == "fail" and self.step.get("temporary"):  # the cluster does not depend on this network
             status = "warn"
-        remedy = remedy or REMEDIES[self.step["check"]]
+        remedy = remedy or NETWORK_REMEDIES.get(self.step.get("kind")) or REMEDIES[self.step["check"]]
         check, subject = check or self.step["check"], subject or self.step["subject"]
         return result(status, check, self.host["node"], subject, detail, remedy, **figures)
 
@@ -63,8 +69,26 @@ class Context:
 def judge(context, seen):
     """Return the rows for an observation."""
     if "error" in seen:
-        return [context.row("fail", seen["error"])]
+        return [_failure(context, seen)]
     return list(_JUDGES[context.step["check"]](context, seen))
+
+
+def _failure(context, seen, subject=""):
+    """A request that the cluster refused says nothing about the equipment that the step tests."""
+    cause, message = seen.get("cause") or {}, seen["error"]
+    code = cause.get("code")
+    # The rules of released feature levels give the refusal by a quota no reason of its own.
+    if code == "resource_exhausted" and re.search(r"quota .*of tenant", message):
+        remedy = "Raise the quota for the test's guests with blixard quota set, and repeat the run."
+    elif code == "resource_exhausted":
+        remedy = "Free the resource that the message names, and repeat the run."
+    elif code in ("permission_denied", "unauthenticated"):
+        remedy = "Let root on the hosts make this request (see blixard policy list), and repeat the run."
+    elif code in ("invalid_argument", "failed_precondition", "not_found", "already_exists", "unsupported"):
+        return context.row("fail", message, "Remove the cause that the message names.", subject=subject)
+    else:
+        return context.row("fail", message, subject=subject)
+    return context.row("fail", f"not tested: {message}", remedy, subject=subject)
 
 
 def _doctor(context, seen):
@@ -195,7 +219,7 @@ def _migration(context, seen):
 def _hop(context, hop, has_connection):
     operation, subject = hop["operation"], f"to {hop['target']}"
     if hop["error"]:
-        row = context.row("fail", hop["error"], subject=subject)
+        row = _failure(context, hop, subject)
     elif not operation:
         row = context.row("skip", "the guest never left this node", subject=subject)
     elif hop["connection_lost"]:

@@ -141,7 +141,8 @@ def _network_steps(networks, hosts):
         return not (step["host_only"] or step["tenant"] or step.get("tagged_only")) and step["hosts"] == list(hosts)
 
     if len(hosts) > 1 and not any(map(spans_all_hosts, steps)):
-        steps.append(_guest_step("network", hosts, TEMPORARY_NETWORK, host_only=False, temporary=True, mtu=1280))
+        details = {"kind": "vxlan", "host_only": False, "temporary": True, "mtu": 1280}
+        steps.append(_guest_step("network", hosts, TEMPORARY_NETWORK, **details))
     return sorted(steps, key=lambda step: (spans_all_hosts(step), step["subject"] != "user"))
 
 
@@ -155,6 +156,7 @@ def _network_step(network, hosts):
         tenant=spec.get("tenant", ""),
         # A trunk without a VLAN drops the guest's untagged frames.
         tagged_only=bool(spec.get("trunk") and not spec.get("vlan")),
+        kind=network["kind"],
         host_only=network["kind"] in HOST_ONLY,
         temporary=False,
         mtu=spec.get("mtu") or (vxlan_mtu if network["kind"] == "vxlan" else 1500),

@@ -24,12 +24,13 @@ def report(observations, plan, **limits):
             rows.append(result("fail", "host", name, "", "the host could not be examined", _HOST_REMEDY))
     for step in plan["steps"]:
         rows += _step_rows(step, plan["hosts"], observations, Limits(**limits))
+    rows = _with_one_kvm_row(rows)
     rows.sort(key=lambda row: _ORDER.index(row["check"]))
     counts = Counter(row["status"] for row in rows)
     summary = f"{counts['pass']} passed, {counts['warn']} with a warning, {counts['fail']} failed, {counts['skip']} skipped"
     return {
         "report": {"passed": not counts["fail"], "summary": summary, "results": rows},
-        "table": [*_table(rows), "", summary],
+        "table": [*_table(_merged(rows)), "", summary],
     }
 
 
@@ -45,6 +46,34 @@ def _step_rows(step, hosts, observations, limits):
             yield context.row("skip", f"needs the check {unmet[0]}")
         else:
             yield context.row("fail", "the host did not complete the check", _HOST_REMEDY)
+
+
+def _with_one_kvm_row(rows):
+    """Fold doctor's warning about KVM, which knows the cause, into the node's row of the check kvm."""
+    emulated = {row["node"] for row in rows if row["check"] == "kvm" and row["remedy"]}
+    causes = {
+        row["node"]: row
+        for row in rows
+        if (row["status"], row["check"], row["subject"]) == ("warn", "doctor", "kvm") and row["node"] in emulated
+    }
+    return [
+        dict(row, detail=causes[row["node"]]["detail"]) if row["check"] == "kvm" and row["node"] in causes else row
+        for row in rows
+        if row is not causes.get(row["node"])
+    ]
+
+
+def _merged(rows):
+    """Join the warnings and failures that differ only in their node, and give each remedy of a check once."""
+    groups = {}
+    for number, row in enumerate(rows):
+        group = groups.setdefault((row["check"], row["remedy"] or number), {})
+        key = (row["status"], row["subject"], row["detail"])
+        group[key] = dict(row, node=f"{group[key]['node']},{row['node']}") if key in group else row
+    for group in groups.values():
+        *others, last = group.values()
+        yield from (dict(row, status=row["status"].upper(), remedy="") for row in others)
+        yield last
 
 
 def _table(rows):

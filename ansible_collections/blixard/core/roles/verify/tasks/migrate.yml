@@ -30,5 +30,6 @@
     blixard_verify_hop:
       target: "{{ blixard_verify_target }}"
       error: "{{ blixard_verify_migrated.msg if blixard_verify_migrated is failed else '' }}"
+      cause: "{{ blixard_verify_migrated.error | default({}) }}"
       operation: "{{ blixard_verify_migrated.operation | default({}, true) }}"
       connection_lost: "{{ blixard_verify_replied is failed }}"

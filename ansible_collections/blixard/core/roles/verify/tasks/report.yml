@@ -30,7 +30,17 @@
       become: false
       when: blixard_verify_report | length > 0
 
-    - name: Fail if a check has failed
-      ansible.builtin.fail:
-        msg: "{{ blixard_verify_outcome.report.summary }}"
-      when: not blixard_verify_outcome.report.passed
+- name: Keep the report for the support archive
+  ansible.builtin.copy:
+    content: "{{ blixard_verify_outcome.report | combine({'time': now(true, '%FT%TZ')}) | to_nice_json }}\n"
+    dest: /var/log/blixard-verify.json
+    mode: "0600"
+  # The result of the run must depend only on its checks.
+  failed_when: false
+  ignore_unreachable: true
+
+- name: Fail if a check has failed
+  ansible.builtin.fail:
+    msg: "{{ blixard_verify_outcome.report.summary }}"
+  run_once: true
+  when: not blixard_verify_outcome.report.passed

@@ -16,6 +16,7 @@
       vars:
         blixard_verify_observation:
           error: "{{ ansible_failed_result.stderr | default('') or ansible_failed_result.msg | default('failed') }}"
+          cause: "{{ ansible_failed_result.error | default({}) }}"
 
 - name: Delete the guest of this check
   ansible.builtin.include_tasks: delete_guest.yml

@@ -144,3 +144,32 @@ def test_only_an_expendable_host_is_reset():
 def test_a_missing_network_is_reported_with_the_reason_of_its_node():
     lan = dict(LAN, nodes=["a"], missing_on=["b"], unavailable={"b": "the host has no bridge br0"})
     assert "fail network b: the host has no bridge br0" in problems(planned(networks=[lan]))
+
+
+@pytest.mark.parametrize(
+    "kind, seen, remedy",
+    [
+        ("bridge", {"error": "quota vms of tenant t is 1", "cause": {"code": "resource_exhausted"}}, "Raise the quota"),
+        ("bridge", {"error": "no free memory", "cause": {"code": "resource_exhausted"}}, "Free the resource"),
+        ("bridge", {"error": "forbidden", "cause": {"code": "permission_denied"}}, "Let root"),
+        ("bridge", {"replies": {}}, "Check the bridge"),
+        ("vxlan", {"replies": {}}, "Open UDP port 4789"),
+        ("nat", {"error": "no lease", "cause": {}}, "Let the host's firewall accept DHCP"),
+    ],
+)
+def test_the_table_gives_the_remedy_of_the_cause_once(kind, seen, remedy):
+    checks = planned(networks=[dict(LAN, kind=kind)])
+    observations = healthy(checks)
+    for host in "ab":
+        observations[host]["network lan"] = seen
+    (line,) = (line for line in report(observations, checks, **LIMITS)["table"] if "->" in line)
+    assert f"-> {remedy}" in line
+
+
+def test_missing_kvm_fills_one_row():
+    checks = planned(accelerator="tcg")
+    observations = healthy(checks)
+    for host in "ab":
+        observations[host]["doctor"] = {"findings": [{"level": "warn", "check": "kvm", "message": "no-VT", "remedy": "x"}]}
+    table = report(observations, checks, **dict(LIMITS, allow_emulation=True))["table"]
+    assert [line.split() for line in table if "kvm" in line] == [["WARN", "kvm", "a,b", "-", "no-VT"]]
