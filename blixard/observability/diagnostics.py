@@ -1,6 +1,6 @@
 """Collects the files that describe a host in a support archive, and redacts them.
 
-Secrets stay out mainly through the choice of sources: no key file, environment variable, VM record
+Secrets stay out mainly through the choice of sources: no key file, environment variable, user-data
 or console log is read. Redaction covers the secrets that other programs write to their logs.
 """
 
@@ -10,8 +10,10 @@ import asyncio
 import os
 import platform
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from blixard import __version__, syscalls
 from blixard.observability.redaction import redact_text
@@ -30,6 +32,19 @@ _JOURNALS = {
     # Unlike --dmesg, this match includes the boot before a watchdog reset.
     "journal-kernel.log": ("_TRANSPORT=kernel", "--priority=warning"),
 }
+_LISTINGS = {
+    "addresses.txt": ("ip", "-details", "-statistics", "address"),
+    "routes.txt": ("ip", "route", "show", "table", "all"),
+    "bridge-vlans.txt": ("bridge", "vlan", "show"),
+    "bridge-forwarding.txt": ("bridge", "fdb", "show"),
+    "nftables.txt": ("nft", "list", "ruleset"),
+    # Unlike df, this reads no file system, and so does not wait for a mount that hangs.
+    "mounts.txt": ("cat", "/proc/self/mounts"),
+}
+VERIFY_REPORT = Path("/var/log/blixard-verify.json")
+"""Written by the role blixard.core.verify."""
+QEMU_LOGS = Path("/var/log/libvirt/qemu")
+_QEMU_LOGS_MAX = 25
 
 
 @dataclass
@@ -59,7 +74,7 @@ class Diagnostics:
 
 
 async def collect_host(endpoint: str | None, settings: str = "") -> Diagnostics:
-    """Collect the versions, the output of ``blixard doctor`` and the journals. Needs no daemon.
+    """Collect the host's versions, checks, journals, network and mounts. Needs no daemon.
 
     :param settings: the TOML text that doctor checks instead of the settings file.
     """
@@ -69,7 +84,10 @@ async def collect_host(endpoint: str | None, settings: str = "") -> Diagnostics:
     await asyncio.gather(
         collected.add_output("doctor.txt", *doctor, stdin=settings),
         *(collected.add_output(name, *_JOURNALCTL, *match) for name, match in _JOURNALS.items()),
+        *(collected.add_output(name, *command) for name, command in _LISTINGS.items()),
     )
+    if await asyncio.to_thread(VERIFY_REPORT.exists):
+        await collected.add_output("verify.json", "cat", str(VERIFY_REPORT))
     return collected
 
 
@@ -90,6 +108,20 @@ def _doctor_command(endpoint: str | None, settings: str) -> list[str]:
     if settings:
         doctor += ["--config", "/dev/stdin"]
     return doctor
+
+
+async def add_qemu_logs(collected: Diagnostics, vm_names: Iterable[str]) -> None:
+    """Add the ends of the VMs' most recent logs. Other domains may have secrets in their logs."""
+    if logs := await asyncio.to_thread(_newest_qemu_logs, vm_names):
+        await collected.add_output("qemu.log", "tail", "--verbose", "--lines=150", *logs)
+
+
+def _newest_qemu_logs(vm_names: Iterable[str]) -> list[str]:
+    changed_at = {}
+    for path in (QEMU_LOGS / f"{name}.log" for name in vm_names):
+        with suppress(OSError):  # The VM has never run on this host.
+            changed_at[str(path)] = path.stat().st_mtime
+    return sorted(changed_at, key=changed_at.__getitem__)[-_QEMU_LOGS_MAX:]
 
 
 async def _output_of(command: tuple[str, ...], stdin: str) -> str:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.observability.failed_requests import record_failure
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call, Dispatcher
@@ -166,7 +167,8 @@ async def _guard_call(call: Call) -> AsyncIterator[None]:
     try:
         async with limit:
             yield
-    except BlixardError:
+    except BlixardError as error:
+        record_failure(call.method.key, call.principal.describe(), error)
         raise
     except Exception as error:
         if isinstance(error, TimeoutError) and limit.expired():

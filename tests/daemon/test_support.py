@@ -17,6 +17,7 @@ from blixard import __version__
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
+from blixard.model.governing import Amounts
 from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.vm import Power, VmSpec
@@ -58,6 +59,7 @@ def prelude_with_journal(root: Path) -> str:
     """Return a prelude with which the daemons' journalctl prints the file ``journal``."""
     (root / "journalctl").write_text(f"#!/bin/sh\ncat {root}/journal\n")
     (root / "journalctl").chmod(0o755)
+    (root / "nft").symlink_to("journalctl")  # The real program needs root.
     return (
         "import os\n"
         f"os.environ['PATH'] = '{root}:' + os.environ['PATH']\n"
@@ -70,6 +72,11 @@ async def plant_through_api(client: AsyncClient, root: Path, own_address: str) -
     await client.upload_image(root / "disk.img", "tiny", "1")
     spec = VmSpec(name="web1", image="tiny", user_data=USER_DATA)
     await client.create_vm(spec, power=Power.RUNNING)
+    await client.set_quota("default", Amounts(vms=1))
+    with pytest.raises(BlixardError, match="quota vms"):
+        await client.create_vm(VmSpec(name="web2", image="tiny"))
+    with pytest.raises(BlixardError, match="user_data"):
+        await client.create_vm(VmSpec(name="web3", image="tiny", user_data=USER_DATA * 10000))
     host, port = own_address.split(":")
     bmc = BmcSettings(
         address=host, port=int(port), username="u", system_uri="/redfish/v1/Systems/1"
@@ -152,6 +159,9 @@ async def test_archive_describes_the_reachable_nodes_without_secrets(tmp_path: P
                 assert str(cluster.daemons[name].data_dir) in files[f"nodes/{name}/doctor.txt"]
                 assert '"event": "ready"' in files[f"nodes/{name}/daemon.log"]
                 assert files[f"nodes/{name}/journal-blixard.log"].endswith("the last line")
+                assert "127.0.0.1/8" in files[f"nodes/{name}/addresses.txt"]
+                assert "/proc proc" in files[f"nodes/{name}/mounts.txt"]
+            assert "quota vms of tenant default" in files["nodes/n1/failed-requests.jsonl"]
             assert not leaks((await client.node_diagnostics()).files, secrets)
             events = client.audit_events(method="ProblemService/GetNodeDiagnostics")
             assert {(event.node, event.code) async for event in events} == {
@@ -165,6 +175,9 @@ async def test_archive_describes_the_reachable_nodes_without_secrets(tmp_path: P
             summary = json.loads(files["summary.json"])
             assert (summary["nodes"], list(summary["missing"])) == (["a1", "n1"], ["nodes/n2"])
             assert "no_quorum" in files["problems.json"]
+            vm = json.loads(files["nodes/n1/records-vms.jsonl"])["value"]
+            assert (vm["spec"]["name"], vm["sealed_user_data"]) == ("web1", "[redacted]")
+            assert '"vms":1' in files["nodes/n1/records-quotas.jsonl"]
 
             exported = await export_archive(n1, admin)
             assert exported.keys() == files.keys()

@@ -31,9 +31,9 @@ async def support(
 ) -> None:
     """Save diagnostics of all nodes to an archive.
 
-    The archive contains the cluster's problems, and each reachable node's versions, settings,
-    output of 'blixard doctor' and recent logs. It contains names and addresses, but no tokens,
-    keys, passwords or user-data. Nothing is uploaded.
+    The archive contains the cluster's problems and records, and each reachable node's versions,
+    settings, network, mounts, output of 'blixard doctor', failed requests and recent logs. It
+    contains names and addresses, but no tokens, keys, passwords or user-data. Nothing is uploaded.
 
     The command requires the role admin, and works without quorum. If this host's daemon is down,
     the archive describes only this host. See docs/operations/support.md.

@@ -9,7 +9,8 @@ import msgspec
 
 from blixard.config.keys import KEYS, to_toml
 from blixard.config.settings import Settings
-from blixard.observability.diagnostics import Diagnostics, collect_host, doctor_json
+from blixard.observability.diagnostics import Diagnostics, add_qemu_logs, collect_host, doctor_json
+from blixard.observability.failed_requests import recent_failures
 from blixard.observability.logging import recent_log
 from blixard.observability.redaction import redact
 
@@ -21,8 +22,8 @@ class DiagnosticsCollector:
         self._settings = settings
         self._lock = asyncio.Lock()
 
-    async def collect(self) -> Diagnostics:
-        """Return the host's files, with the daemon's settings and log."""
+    async def collect(self, vm_names: tuple[str, ...]) -> Diagnostics:
+        """Return the host's files, with the daemon's settings and log, and QEMU's logs."""
         settings = _changed_settings(self._settings)
         endpoint = f"unix://{self._settings.transport.http.unix_socket}"
         async with self._lock:
@@ -30,6 +31,8 @@ class DiagnosticsCollector:
         redacted = {name: redact(value) for name, value in settings.items()}
         collected.add("settings.toml", _as_toml(redacted))
         await asyncio.to_thread(collected.add, "daemon.log", recent_log())
+        collected.add("failed-requests.jsonl", recent_failures())
+        await add_qemu_logs(collected, vm_names)
         return collected
 
     async def run_doctor(self) -> str:

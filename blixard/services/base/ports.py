@@ -95,7 +95,7 @@ class ClusterPorts:
     peers: PeerConnections
     cluster_switch: ClusterSwitch
     check_reachable: ReachabilityCheck
-    collect_diagnostics: Callable[[], Awaitable[Diagnostics]]
+    collect_diagnostics: Callable[[tuple[str, ...]], Awaitable[Diagnostics]]
     hardware_id: str = ""
     uses_etcd: bool = False
     ui_urls: Callable[[], UiUrls] = UiUrls
