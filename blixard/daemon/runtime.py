@@ -58,6 +58,7 @@ from blixard.reconcile.cluster.state_check_loop import StateCheckLoop
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
+from blixard.reconcile.host.qemu_loop import QemuLoop
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
@@ -334,7 +335,12 @@ class NodeRuntime:
         scrubs: list[asyncio.Task[None]] = []
         self._cleanup.push_async_callback(cancel_tasks, scrubs)
         self._cleanup.push_async_callback(backend.close)
-        await node.registration.register(await build_node_record(node.settings, backend, address))
+
+        async def register() -> None:
+            record = await build_node_record(node.settings, backend, address)
+            await node.registration.register(record)
+
+        await register()
         # Take a baseline, so that the metrics count only migrations that end from now on.
         self._update_gauges()
         self.vm_loops = VmLoops(
@@ -349,6 +355,11 @@ class NodeRuntime:
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
         self.health_loop.attach(backend, self.vm_loops.disk_errors)
+        qemu_loop = QemuLoop(
+            backend, on_outdated=self.health_loop.set_outdated_qemu, on_upgrade=register
+        )
+        qemu_task = spawn(qemu_loop.run(), name="QEMU upgrades", on_failure=node.on_failure)
+        self._cleanup.push_async_callback(cancel_tasks, [qemu_task])
         node_ctx.usage.sample_guests_of(backend)
         scrub = make_scrubber(
             node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all

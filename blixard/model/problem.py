@@ -59,6 +59,7 @@ class ProblemKind(StrEnum):
     HOST_CHECK_FAILED = "host_check_failed"
     BMC_UNVERIFIED = "bmc_unverified"
     NODE_BELOW_BASELINE = "node_below_baseline"
+    QEMU_OUTDATED = "qemu_outdated"
     NODE_CORDONED = "node_cordoned"
     NETWORK_UNAVAILABLE = "network_unavailable"
     NETWORK_PATH_DOWN = "network_path_down"

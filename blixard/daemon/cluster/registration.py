@@ -88,6 +88,7 @@ class NodeRegistration:
 
     async def register(self, record: NodeRecord) -> None:
         """Store the node's record in the state, now or as soon as the cluster has quorum."""
+        await self.close()  # a pending retry would store an older record
         try:
             await self._put_record(record)
         except BlixardError as error:

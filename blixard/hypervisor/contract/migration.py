@@ -15,6 +15,7 @@ from typing import Protocol
 import msgspec
 
 from blixard.hypervisor.contract.domain import Domain
+from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.model.errors import BlixardError, Code
 
 UNRESPONSIVE_FIELD = "process"
@@ -238,6 +239,9 @@ class MigrationBackend(Protocol):
 
         Raises `unresponsive_error` if the guest's process hangs.
         """
+
+    async def survey_qemu(self) -> QemuSurvey:
+        """Find the host's guests that run in an outdated QEMU, without contacting any guest."""
 
     async def guest_qemu_version(self, uuid: str) -> int | None:
         """Return the major version of the guest's QEMU process; None if the guest is off.

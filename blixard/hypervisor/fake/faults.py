@@ -51,6 +51,7 @@ class Faults(msgspec.Struct, kw_only=True):
     :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
     :param live_migration_blocker: returns why the guest cannot be live-migrated, or "".
     :param runs_old_qemu: True simulates a guest that was started before the host's QEMU upgrade.
+    :param qemu_upgrades: no callback, but how often the host's QEMU has been replaced.
     :param vhost_features: no callback, but the features that the NICs of all active guests use.
     :param lacks_traffic_control: True simulates a host that cannot limit the guest's network rate.
     """
@@ -65,5 +66,6 @@ class Faults(msgspec.Struct, kw_only=True):
     loses_checkpoints: Callable[[str], bool] = _no_guest
     live_migration_blocker: Callable[[str], str] = _no_reason
     runs_old_qemu: Callable[[str], bool] = _no_guest
+    qemu_upgrades: int = 0
     vhost_features: int = 0
     lacks_traffic_control: Callable[[str], bool] = _no_guest

@@ -27,6 +27,7 @@ from blixard.hypervisor.contract.migration import (
     TargetLayout,
     already_running_error,
 )
+from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.changes import copy_changes
 from blixard.hypervisor.fake.domains import FakeDomains
@@ -134,6 +135,15 @@ class FakeMigration(FakeDomains):
         if self._require_record(uuid).state not in (DomainState.RUNNING, DomainState.PAUSED):
             return 0
         return self.faults.vhost_features
+
+    async def survey_qemu(self) -> QemuSurvey:
+        outdated = {
+            uuid: record.boots
+            for uuid, record in self._records.items()
+            if record.state in (DomainState.RUNNING, DomainState.PAUSED)
+            and self.faults.runs_old_qemu(uuid)
+        }
+        return QemuSurvey(self.faults.qemu_upgrades, outdated)
 
     async def guest_qemu_version(self, uuid: str) -> int | None:
         self._begin_call("guest_qemu_version", check_uuid(uuid))

@@ -8,12 +8,14 @@ from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Accelerator, HostFacts
+from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.hypervisor.host.check import check_dns_names
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.domain.reattach import reattach_taps
 from blixard.hypervisor.libvirt.host import host_cpu
+from blixard.hypervisor.libvirt.host.outdated_qemu import survey_qemu
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
@@ -48,6 +50,9 @@ class HostCalls:
             nat_subnet=subnet,
             mtus=mtus,
         )
+
+    async def survey_qemu(self) -> QemuSurvey:
+        return await in_thread(partial(survey_qemu, observing.RUNTIME_DIRECTORY))
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         sync = partial(cluster.sync, names=names, table=self.networks, owner=self.client.owner)

@@ -8,6 +8,8 @@ from blixard.model.base import Value
 
 RESET_FACTS_LEVEL = 21
 """From this level on, nodes report `PoolReport.is_hung` and `NodeHealth.has_foreign_guests`."""
+OUTDATED_QEMU_LEVEL = 21
+"""From this level on, nodes report `NodeHealth.outdated_qemu`."""
 
 
 class NodeHealth(Value, frozen=True):
@@ -21,6 +23,8 @@ class NodeHealth(Value, frozen=True):
     :param networks: ``CAUSE: REMEDY`` for each network that the host cannot provide, by name.
     :param has_foreign_guests: whether the host runs guests other than those of the node's VMs. Set
         only while a fault could lead to a reset of the host.
+    :param outdated_qemu: the guests whose QEMU has been replaced on disk since they started. Maps
+        a VM's UUID to the major version of its process, or to 0 if the process does not respond.
     """
 
     hypervisor: str = ""
@@ -28,6 +32,7 @@ class NodeHealth(Value, frozen=True):
     disk_errors: tuple[str, ...] = ()
     networks: dict[str, str] = {}
     has_foreign_guests: bool | UnsetType = UNSET
+    outdated_qemu: dict[str, int] | UnsetType = UNSET
 
     @property
     def can_start_vms(self) -> bool:

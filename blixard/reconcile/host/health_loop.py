@@ -24,7 +24,12 @@ from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.networks.events import watch_links
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
-from blixard.model.replicated.health import RESET_FACTS_LEVEL, NodeHealth, ReportHealth
+from blixard.model.replicated.health import (
+    OUTDATED_QEMU_LEVEL,
+    RESET_FACTS_LEVEL,
+    NodeHealth,
+    ReportHealth,
+)
 from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
 from blixard.scheduler.faults import may_need_reset
@@ -103,6 +108,11 @@ class HealthLoop:
         self._disk_errors: Callable[[], tuple[str, ...]] = tuple
         self._failed_probes = 0
         self._has_foreign_guests: bool | None = None
+        self._outdated_qemu: dict[str, int] | None = None
+
+    def set_outdated_qemu(self, versions: dict[str, int]) -> None:
+        """Set the guests for `NodeHealth.outdated_qemu`."""
+        self._outdated_qemu = versions
 
     def has_only_own_guests(self) -> bool:
         """Return whether the last check has looked for foreign guests, and has found none."""
@@ -176,7 +186,15 @@ class HealthLoop:
             disk_errors=self._disk_errors(),
             networks=recorded.networks if self._networks is None else self._offered(self._networks),
             has_foreign_guests=True if reports_guests else UNSET,
+            outdated_qemu=self._own_outdated_guests(recorded) or UNSET,
         )
+
+    def _own_outdated_guests(self, recorded: NodeHealth) -> dict[str, int]:
+        state = self._ports.state()
+        if self._outdated_qemu is None or state.level < OUTDATED_QEMU_LEVEL:
+            return recorded.outdated_qemu or {}
+        own = state.vms_by_node.get(self._ports.node, ())
+        return {uuid: major for uuid, major in sorted(self._outdated_qemu.items()) if uuid in own}
 
     async def _find_foreign_guests(self) -> bool | None:
         """Return whether a reset would end foreign guests; None if no reset is in question."""
@@ -217,6 +235,7 @@ class HealthLoop:
                 hypervisor=health.hypervisor or "ok",
                 data_disk=health.data_disk or "ok",
                 guests_with_disk_errors=len(health.disk_errors),
+                guests_in_outdated_qemu=len(health.outdated_qemu or ()),
                 unavailable_networks=health.networks,
             )
             await self._ports.propose(ReportHealth(health=health))

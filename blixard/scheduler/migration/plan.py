@@ -36,6 +36,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.migration.operations import migration_blocker
 from blixard.state.nodes.clock_skew import clock_skew_error
+from blixard.state.nodes.health import outdated_qemu_version
 from blixard.state.placement.affinity import pending_batch_vms
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
@@ -103,7 +104,8 @@ def _side_effect_notes(
     yield from _network_verdict(state, vm, target, mode).notes
     yield from replica_warnings.migration_warnings(state, vm, target)
     yield from tcp_paths.one_way_warnings(state, vm.node, target)
-    if mode is MigrationWay.LIVE and (risk := lost_writes_warning(state.nodes[vm.node])):
+    risk = lost_writes_warning(state.nodes[vm.node], outdated_qemu_version(state, vm))
+    if mode is MigrationWay.LIVE and risk:
         yield risk
 
 
@@ -265,7 +267,9 @@ def migration_objections(
     yield from (objection for objection in general if objection.is_hard)
     target_node = state.nodes[target]
     if mode is MigrationWay.LIVE:
-        why = live_migration_blocker(vm, state.nodes[vm.node], target_node, state.platforms)
+        why = live_migration_blocker(
+            vm, state.nodes[vm.node], target_node, state.platforms, outdated_qemu_version(state, vm)
+        )
     else:
         why = start_blocker(vm, target_node, state.platforms)
     if why:

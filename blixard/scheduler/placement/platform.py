@@ -279,12 +279,15 @@ def live_migration_blocker(
     source: NodeRecord,
     target: NodeRecord,
     platforms: Mapping[int, Platform],
+    guest_qemu: int = 0,
 ) -> str:
     """Return why a VM cannot be live-migrated between two nodes; '' if it can.
 
     The message starts with the incompatible property: ``machine``, ``cpu`` or ``accelerator``. The
-    QEMU version matters only for `_cores_blocker`, because a versioned machine type is identical in
-    every QEMU that has it.
+    QEMU version matters only for the CPU, because a versioned machine type is identical in every
+    QEMU that has it.
+
+    :param guest_qemu: the major version of the guest's process; 0 for that of the source.
     """
     if unreported := unreported_nodes((source, target)):
         return f"cpu: node {unreported[0]} has not reported its machine types and CPU features yet"
@@ -296,8 +299,13 @@ def live_migration_blocker(
             f"uses {target.accelerator}: use --offline"
         )
     return _machine_blocker(record, source, target) or _cpu_blocker(
-        record, source, target, platforms
+        record, source, target, platforms, guest_qemu or _installed_qemu(source)
     )
+
+
+def _installed_qemu(node: NodeRecord) -> int:
+    """Return the major version of the node's newest machine type; 0 if there is none."""
+    return max((machine_version(machine)[0] for machine in node.machines), default=0)
 
 
 def _machine_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
@@ -322,6 +330,7 @@ def _cpu_blocker(
     source: NodeRecord,
     target: NodeRecord,
     platforms: Mapping[int, Platform],
+    guest_qemu: int,
 ) -> str:
     """Check the CPU that the guest was started with."""
     assert source.cpu
@@ -338,6 +347,11 @@ def _cpu_blocker(
             )
         cpu = GuestCpu(model=model, address_bits=0 if cpu is None else cpu.address_bits)
     if cpu is None:  # the guest has the host's own CPU
+        if guest_qemu < _installed_qemu(source):  # `source.cpu` describes the installed QEMU
+            return (
+                f"cpu: {record.name} uses its host's CPU as QEMU {guest_qemu} provides it, and "
+                f"{source.name} has been upgraded since: use --offline"
+            )
         if _guest_visible_cpu(source.cpu) == _guest_visible_cpu(target.cpu):
             return ""
         return (
@@ -354,7 +368,7 @@ def _cpu_blocker(
         f"cpu: {target.name} cannot run {record.name}, because {mismatch}: use --offline"
         f"{_baseline_advice(record, source, target, platforms)}"
         if mismatch
-        else _cores_blocker(record, source, target)
+        else _cores_blocker(record, guest_qemu, target)
     )
 
 
@@ -378,7 +392,7 @@ def _baseline_advice(
     )
 
 
-def _cores_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
+def _cores_blocker(record: VmRecord, guest_qemu: int, target: NodeRecord) -> str:
     """Check a guest with a named CPU model whose socket has several cores.
 
     QEMU 10 reports the CPU features ``ht`` and ``cmp_legacy`` for such a socket and QEMU 7 does
@@ -387,14 +401,12 @@ def _cores_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> 
     """
     if not record.spec.hyperv or record.spec.most_vcpus < 2:
         return ""
-    older, newer = sorted(
-        max(map(machine_version, node.machines), default=()) for node in (source, target)
-    )
-    if not (1,) < older < (8,) or newer < (10,):
+    older, newer = sorted((guest_qemu, _installed_qemu(target)))
+    if not 0 < older < 8 or newer < 10:
         return ""
     return (
         f"cpu: {record.name} has hyperv and several vCPUs, and libvirt cannot migrate such a guest "
-        f"between QEMU {older[0]} and QEMU {newer[0]}: use --offline"
+        f"between QEMU {older} and QEMU {newer}: use --offline"
     )
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.health import HEALTHY, NodeHealth, ReportHealth
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -33,6 +34,11 @@ def report(state: ClusterState, command: c.Command, body: ReportHealth) -> tuple
 def health_of(state: ClusterState, node: str) -> NodeHealth:
     """Return the node's last report."""
     return state.health.get(node, HEALTHY)
+
+
+def outdated_qemu_version(state: ClusterState, vm: VmRecord) -> int:
+    """Return the major version of a guest's outdated QEMU; 0 if it is current or unknown."""
+    return (health_of(state, vm.node).outdated_qemu or {}).get(vm.uuid, 0)
 
 
 def host_faults(state: ClusterState, node: str) -> list[HostFault]:

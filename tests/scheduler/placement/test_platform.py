@@ -258,3 +258,11 @@ def test_a_socket_with_cores_does_not_migrate_between_qemu_7_and_10(size: dict[s
         assert blocker(source, with_offer(source), hyperv=True, **size) == ""
         assert blocker(source, target, hyperv=True, vcpus=1) == ""
         assert blocker(source, target, **size) == ""
+
+
+def test_plan_uses_the_qemu_of_the_guest_on_an_upgraded_host() -> None:
+    cores = replace(vm(1), spec=VmSpec(name="web1", hyperv=True, vcpus=2))
+    for record in (cores, vm()):
+        assert platforms.live_migration_blocker(record, NEW, NEW, TABLE, guest_qemu=10) == ""
+        assert "QEMU 7" in platforms.live_migration_blocker(record, NEW, NEW, TABLE, guest_qemu=7)
+    assert platforms.live_migration_blocker(cores, NEW, OLD, TABLE, guest_qemu=7) == ""

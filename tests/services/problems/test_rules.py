@@ -76,6 +76,10 @@ def lose_bridge(world: World) -> None:
     world.report_health("n2", networks={"lan": "the host has no bridge br0: create the bridge"})
 
 
+def outdate_qemu(world: World) -> None:
+    world.report_health("n1", outdated_qemu=dict.fromkeys(world.state.vms, 7))
+
+
 def fall_below_baseline(world: World) -> None:
     for name, node in world.state.nodes.items():
         world.put("nodes", name, replace(node, offer=OLD.offer))
@@ -288,6 +292,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("clock_skew", "cluster", "compare both",
      [clocks(n1=MemberClock(), n2=MemberClock(ahead_ms=DAY_MS))]),
     ("node_below_baseline", "node/n2", "platform --raise", [fall_below_baseline]),
+    ("qemu_outdated", "node/n1", "vm migrate web", [outdate_qemu]),
     ("network_unavailable", "network/lan", "update lan --node n1 --node n3", [lose_bridge]),
     ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
     ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),

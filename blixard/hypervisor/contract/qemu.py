@@ -1,0 +1,16 @@
+"""Describes how the host's running guests relate to its installed QEMU."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class QemuSurvey(NamedTuple):
+    """The result of one comparison.
+
+    :param installation: a number that changes whenever the installed QEMU is replaced.
+    :param outdated: the process ID of each guest that started before a replacement, by UUID.
+    """
+
+    installation: int
+    outdated: dict[str, int]
