@@ -13,6 +13,7 @@ import msgspec
 from blixard.config.checks import RENAMED_VALUES, UNIMPLEMENTED, find_conflicts
 from blixard.config.keys import KEYS, format_value
 from blixard.config.layers import Layer, Setting, from_environment, from_file, from_flags
+from blixard.config.node_name import read_node_name
 from blixard.config.settings import Settings, with_derived_defaults
 from blixard.model.errors import BlixardError, Code
 
@@ -51,12 +52,14 @@ def load(
     flags: Mapping[str, str],
     *,
     host_name: Callable[[], str] = socket.gethostname,
+    keep_node_name: bool = True,
 ) -> LoadedSettings:
     """Load the settings. The precedence is flags, then environment, then file, then defaults.
 
     :param path: the configuration file, which must exist, or None to read no file.
     :param env: the process environment. Variables that are not daemon settings are ignored.
     :param flags: maps dotted keys to text from the command line.
+    :param keep_node_name: whether the name of an existing node in the data directory applies.
     :raises ConfigError: with every problem found in all three sources.
     """
     layers = [
@@ -69,7 +72,15 @@ def load(
         chosen |= layer.values
     problems = [text for layer in layers for text in layer.problems]
     invalid_keys = {name for layer in layers for name in layer.invalid_keys}
-    settings = with_derived_defaults(_build_settings(chosen), host_name())
+    settings = _build_settings(chosen)
+    kept_name = read_node_name(Path(settings.node.data_dir)) if keep_node_name else ""
+    if kept_name and settings.node.name not in ("", kept_name):
+        problems.append(
+            f"{chosen['node.name'].source}: node.name: is {format_value(settings.node.name)}, but "
+            f"{settings.node.data_dir} belongs to the node {format_value(kept_name)}: remove the "
+            "setting. To rename a node, see docs/operations/nodes.md"
+        )
+    settings = with_derived_defaults(settings, kept_name or host_name())
     for conflict in find_conflicts(settings):
         # Skip conflicts that involve an invalid value. That value was dropped, so the message would
         # describe the default or a value of lower precedence instead.

@@ -33,7 +33,12 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     """The identity and directories of this node."""
 
     name: Annotated[
-        str, _meta("Name of this node in the cluster. Empty: the host's short name.", form="name?")
+        str,
+        _meta(
+            "Name of this node in the cluster. Empty: the host's short name at the first start. "
+            "A node keeps its name.",
+            form="name?",
+        ),
     ] = ""
     data_dir: Annotated[str, _meta("Directory for persistent data.", form="path")] = (
         "/var/lib/blixard"

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread, install_executor
 from blixard.config.loader import DEFAULT_PATH, LoadedSettings, load
+from blixard.config.text_files import read_text
 from blixard.daemon.host.systemd import READY, notify
 from blixard.fileio import strict_paths
 from blixard.model.errors import BlixardError, invalid
@@ -54,6 +55,8 @@ def main() -> None:
     if arguments.peer_id:
         sys.exit(_print_peer_id(Path(loaded.settings.node.data_dir)))
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
+    if arguments.renew_certificate is not None:
+        sys.exit(_renew_certificate(loaded, arguments.renew_certificate, arguments.token_file))
     if arguments.recover or arguments.restore:
         from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
 
@@ -85,7 +88,24 @@ def _parse_arguments() -> argparse.Namespace:
     if arguments.rehearsal and not arguments.keys:
         # With a node's whole pki directory, this host would displace that node on its relays.
         parser.error("--rehearsal requires --keys")
+    if (arguments.renew_certificate is None) != (arguments.token_file is None):
+        parser.error("--renew-certificate and --token-file require each other")
     return arguments
+
+
+def _renew_certificate(loaded: LoadedSettings, addresses: list[str], file: str) -> int:
+    """Renew the node's certificate with an enrolment token, and return the exit code."""
+    from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - slow import
+
+    try:
+        token = sys.stdin.read() if file == "-" else read_text(Path(file))
+        joiner = Joiner(loaded.settings, old_cluster_id="")
+        identity = asyncio.run(joiner.renew(addresses, token.strip()))
+    except (BlixardError, OSError, ValueError) as error:
+        print(f"blixardd: the certificate was not renewed: {error}", file=sys.stderr)  # noqa: T201
+        return EXIT_FAILED
+    print(f"{identity.name} has a new certificate: run 'systemctl restart blixardd'")  # noqa: T201
+    return 0
 
 
 def _print_peer_id(data_dir: Path) -> int:
@@ -163,6 +183,20 @@ def build_parser() -> argparse.ArgumentParser:
             "blixard cluster backup, and exit"
         ),
     )
+    recovery_options.add_argument(
+        "--renew-certificate",
+        nargs="*",
+        metavar="HOST:PORT",
+        help=(
+            "get a new certificate for this node from another node, such as node1:8001, and exit; "
+            "without an address, use the relay that the token names"
+        ),
+    )
+    parser.add_argument(
+        "--token-file",
+        metavar="FILE",
+        help="with --renew-certificate: a file with an enrolment token, or - for standard input",
+    )
     parser.add_argument(
         "--keys",
         type=Path,
@@ -201,7 +235,7 @@ def _load_settings(arguments: argparse.Namespace) -> LoadedSettings:
     path = arguments.config
     if path is None and DEFAULT_PATH.exists():
         path = DEFAULT_PATH
-    return load(path, os.environ, flags)
+    return load(path, os.environ, flags, keep_node_name=not arguments.restore)
 
 
 async def _notify_ready_while_waiting(daemon: Daemon) -> None:
@@ -225,6 +259,7 @@ async def _run(loaded: LoadedSettings) -> int:
     gc.disable()  # imports allocate many objects but leave no garbage
     import structlog  # noqa: PLC0415 - after the configuration, which decides how it logs
 
+    from blixard.daemon.cluster.node_name import WrongNodeNameError  # noqa: PLC0415
     from blixard.daemon.wiring import Daemon  # noqa: PLC0415 - --help and --version stay quick
 
     # Exempt the imported objects from later garbage collections as well.
@@ -238,6 +273,7 @@ async def _run(loaded: LoadedSettings) -> int:
     stopping = loop.create_task(stop.wait())
     switching = loop.create_task(daemon.cluster_switch.staged.wait())
     ready_notifier = loop.create_task(_notify_ready_while_waiting(daemon))
+    is_misnamed = False
     try:
         await asyncio.wait({starting, stopping, switching}, return_when=asyncio.FIRST_COMPLETED)
         ready_notifier.cancel()
@@ -249,17 +285,17 @@ async def _run(loaded: LoadedSettings) -> int:
             starting.cancel()
             with suppress(asyncio.CancelledError):
                 await starting
+    except WrongNodeNameError:
+        log.info("restarting under the name with which this node joined")
+        is_misnamed = True
     except BlixardError as error:
         log.error("failed to start", error=str(error), code=error.code.value)
         return EXIT_FAILED
     finally:
         for task in (stopping, switching, ready_notifier):
             task.cancel()
-        notify(
-            "STOPPING=1"
-            if stop.is_set() or not daemon.cluster_switch.staged.is_set()
-            else "STATUS=restarting"
-        )
+        restarts = is_misnamed or daemon.cluster_switch.staged.is_set()
+        notify("STATUS=restarting" if restarts and not stop.is_set() else "STOPPING=1")
         await daemon.stop()
     if daemon.cluster_switch.staged.is_set():
         try:
@@ -267,4 +303,4 @@ async def _run(loaded: LoadedSettings) -> int:
         except BlixardError as error:
             log.error("failed to switch clusters", error=str(error))
         return 0 if stop.is_set() else RESTART
-    return 0
+    return RESTART if is_misnamed and not stop.is_set() else 0

@@ -358,7 +358,7 @@ class NodeRuntime:
         qemu_loop = QemuLoop(
             backend, on_outdated=self.health_loop.set_outdated_qemu, on_upgrade=register
         )
-        qemu_task = spawn(qemu_loop.run(), name="QEMU upgrades", on_failure=node.on_failure)
+        qemu_task = spawn_restarting(qemu_loop.run, name="QEMU check", on_failure=node.on_failure)
         self._cleanup.push_async_callback(cancel_tasks, [qemu_task])
         node_ctx.usage.sample_guests_of(backend)
         scrub = make_scrubber(

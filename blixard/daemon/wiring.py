@@ -17,6 +17,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.engines import EtcdClusterSwitch
+from blixard.daemon.cluster.node_name import record_node_name
 from blixard.daemon.cluster.witness import joined_as_witness, runs_as_witness, witness_description
 from blixard.daemon.cluster_switch import ClusterSwitcher
 from blixard.daemon.ha.lease import release_lease_early
@@ -104,9 +105,11 @@ class Daemon:
         self.listening.set()
         await join_at_startup(self.settings, node.report_waiting)
         await node.open()
+        await self._record_name()
         credentials = await in_thread(self._load_credentials)
         peers = await self._open_network_listeners(credentials)
         await node.wait_for_state()
+        await self._record_name()  # a node without a local log has had no state until now
         await pause_if_requested(node, self._stop_first)
         is_witness = await in_thread(self._runs_as_witness)
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
@@ -119,6 +122,7 @@ class Daemon:
         elif await in_thread(partial(joined_as_witness, self._data_dir)):
             await node.registration.register(witness_description(self.settings.node.name))
         await node.wait_for_membership()
+        await self._record_name()  # the first node has only now become a member
         node.not_ready_reason = ""
         self._start_tasks(runtime)
         _log.info("ready", node=self.settings.node.name, **self.addresses)
@@ -194,6 +198,10 @@ class Daemon:
         renewer.start()
         runtime.start_cluster_loops()
         return runtime
+
+    async def _record_name(self) -> None:
+        node = self._node
+        await in_thread(partial(record_node_name, self._data_dir, node.state, node.identity))
 
     def _runs_as_witness(self) -> bool:
         has_joined = bool(initial_members(self._data_dir))

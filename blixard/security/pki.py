@@ -251,15 +251,15 @@ def _renewal_reason(
     certificate = current.certificate
     if not is_signed_by(certificate, ca):
         return "the current certificate was not issued by this CA"
-    if names_of(certificate) != tuple(names):
-        return "the host names or addresses changed"
-    if current.chain != [ca]:
-        return "the CA certificate is missing from the certificate file"
     not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < not_before:
         return "the current certificate is not valid yet"
     if now >= not_after:
         return "the current certificate has expired"
+    if names_of(certificate) != tuple(names):
+        return "the host names or addresses changed"
+    if current.chain != [ca]:
+        return "the CA certificate is missing from the certificate file"
     if (due := renewal_time(certificate, ca)) and now > due:
         return "less than a third of the certificate's lifetime is left"
     return ""
@@ -284,8 +284,9 @@ def _is_valid(certificate: x509.Certificate, ca: x509.Certificate, now: datetime
 def _cannot_renew_error(directory: Path, reason: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory}: other nodes do not accept this node's certificate ({reason}), and only a "
-        "voter can issue a new one: remove the node from the cluster and join it again",
+        f"{directory}: other nodes do not accept this node's certificate ({reason}). If this "
+        "host's clock is right, run 'blixard cluster token create' on another node, and then here "
+        "'blixardd --renew-certificate NODE:8001 --token-file FILE'. The node keeps its VMs",
     )
 
 

@@ -281,7 +281,7 @@ def test_node_without_the_ca_key_keeps_its_certificate_and_reports_when_renewal_
             "",
             first.cert_pem,
         )
-    with pytest.raises(BlixardError, match=r"has expired.*join it again"):
+    with pytest.raises(BlixardError, match=r"has expired.*--renew-certificate"):
         start_node(pki, now=NOW + 365 * DAY)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -76,6 +76,12 @@ async def demote(
             help="Make the node an agent, which stores no Raft log and follows another node.",
         ),
     ] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option(
+            "--dry-run", help="Only check the quorum, and name the VMs that would lose HA."
+        ),
+    ] = False,
 ) -> None:
     """Make a voter a learner or an agent.
 
@@ -87,7 +93,11 @@ async def demote(
     """
     session.member = name
     role = MemberRole.AGENT if agent else MemberRole.LEARNER
-    _show_role_change(session, await session.client.set_member_role(name, role))
+    member = await session.client.set_member_role(name, role, dry_run=dry_run)
+    if dry_run:
+        session.show_result(member, f"{name} would be {_role_with_article(role)}")
+    else:
+        _show_role_change(session, member)
 
 
 @command("cluster transfer")
@@ -166,7 +176,17 @@ async def locate(
         raise typer.Exit(FAILED)
 
 
-@command("cluster remove", prompt="Permanently remove {name} from the cluster")
+async def _warn_before_removal(session: Session, arguments: dict[str, Any]) -> None:
+    """Print the warnings of the demotion with which a removal starts."""
+    with suppress(BlixardError):  # the removal itself reports any obstacle
+        await session.client.set_member_role(arguments["name"], MemberRole.LEARNER, dry_run=True)
+
+
+@command(
+    "cluster remove",
+    prompt="Permanently remove {name} from the cluster",
+    resolve_arguments=_warn_before_removal,
+)
 async def remove(
     session: Session,
     name: Name,

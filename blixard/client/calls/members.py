@@ -19,12 +19,15 @@ class MemberCalls(Calls):
         """List the cluster's members, with the leader and each member's Raft log lag."""
         return await self._unary(r.ListMembersRequest(), r.ListMembersReply)
 
-    async def set_member_role(self, name: str, role: MemberRole) -> Member:
+    async def set_member_role(
+        self, name: str, role: MemberRole, *, dry_run: bool = False
+    ) -> Member:
         """Promote a member to voter, or demote it.
 
-        A promoted member gets its vote once it has caught up with the log.
+        A promoted member gets its vote once it has caught up with the log. With `dry_run`, only
+        the checks run, and the warnings name the VMs that would lose high availability.
         """
-        request = r.SetMemberRoleRequest(name=name, role=role)
+        request = r.SetMemberRoleRequest(name=name, role=role, dry_run=dry_run)
         return present((await self._unary(request, r.MemberReply)).member, "member")
 
     async def remove_member(self, name: str, *, data_lost: bool = False) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.config.node_name import name_file
 from blixard.config.settings import Settings
 from blixard.consensus.core.messages import EntryKind, SnapshotMeta
 from blixard.consensus.storage.raft.force_new_cluster import (
@@ -86,6 +87,7 @@ class PreparedRecovery:
         self.audit_log.flush()
         old_log = self.data_dir / f"raft.before-{self.identity.incarnation}"
         had_log = raft.exists()
+        name_file(self.data_dir).unlink(missing_ok=True)  # the new state decides the name
         replace_directory(new_log, raft, old_log)
         return old_log if had_log else None
 

@@ -7,7 +7,7 @@ a server that forwards packets between nodes behind NAT.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,7 @@ from blixard.config.settings import Settings
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.member_address import member_address
-from blixard.daemon.joining import attempt, staging
+from blixard.daemon.joining import attempt, renewal, staging
 from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.daemon.joining.connectivity import ensure_peer_listener, members_reachability_error
 from blixard.model.errors import BlixardError, Code, invalid
@@ -90,7 +90,18 @@ class Joiner:
         presented = enrolment.parse(token)
         async with AsyncExitStack() as stack:
             await self._connect_relays(presented, stack)
-            return await self._try_each(addresses, token, presented)
+            join = partial(self._join_via, presented=presented)
+            return await self._try_each(addresses, token, presented, join)
+
+    async def renew(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+        """Replace the certificate of this existing member. Connects and raises as `stage` does."""
+        presented = enrolment.parse(token)
+        pending = await in_thread(partial(renewal.Renewal, self._settings, presented))
+        async with AsyncExitStack() as stack:
+            await self._connect_relays(presented, stack)
+            return await self._try_each(
+                addresses, token, presented, lambda transport, _: pending.complete_via(transport)
+            )
 
     async def _connect_relays(self, presented: PresentedEnrolment, stack: AsyncExitStack) -> None:
         """Choose the key that identifies this host, and start connecting to its relays, if any."""
@@ -108,7 +119,11 @@ class Joiner:
         stack.push_async_callback(self._relays.close)
 
     async def _try_each(
-        self, addresses: Sequence[str], token: str, presented: PresentedEnrolment
+        self,
+        addresses: Sequence[str],
+        token: str,
+        presented: PresentedEnrolment,
+        request: Callable[[Endpoint, str], Awaitable[NodeIdentity]],
     ) -> NodeIdentity:
         can_use_relay = self._relays is not None and bool(presented.relays)
         if not addresses and not can_use_relay:
@@ -117,7 +132,7 @@ class Joiner:
         for address in (*addresses, *([_RELAY] if can_use_relay else [])):
             try:
                 async with self._connect(address, token, presented) as transport:
-                    return await self._join_via(transport, address, presented)
+                    return await request(transport, address)
             except BlixardError as error:
                 if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                     raise

@@ -16,6 +16,7 @@ import msgspec
 from cryptography import x509
 from msgspec.structs import asdict
 
+from blixard.config.node_name import NAME_FILE, name_file
 from blixard.consensus.etcd.directory import create as create_on_etcd
 from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
@@ -96,6 +97,8 @@ def stage_single_node(data_dir: Path, *, old_cluster_id: str) -> None:
     :raises OSError: if a file operation fails.
     """
     attempt.discard(data_dir)
+    # The next start reads its settings before it replaces the keys, and may take another name.
+    name_file(data_dir).unlink(missing_ok=True)
     keyfiles.create_directory(data_dir / attempt.DIRECTORY, {})
     staged = {_OLD_CLUSTER_FILE: old_cluster_id.encode(), _SINGLE_NODE_MARKER: b""}
     keyfiles.create_directory(data_dir / attempt.DIRECTORY / _STAGED_DIR, staged)
@@ -197,6 +200,7 @@ def _pki_files(
             f"ordinary node: remove {identity.name} there, upgrade the cluster, and join again",
         )
     files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None)
+    files[NAME_FILE] = f"{identity.name}\n".encode()
     files[NODE_FILE] = node_file(key, certificate, ca)
     files |= {WITNESS_FILE: b""} if is_witness else {KEY_FILE: secrets.state_key}
     return files | ({PEER_KEY: join_attempt.peer_key_pem} if join_attempt.peer_key_pem else {})

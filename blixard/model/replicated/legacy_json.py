@@ -15,6 +15,7 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"add_labels":{},"remove_labels":[]}',
     b',"add":null,"remove":null}',
     b',"data_lost":false}',
+    b',"renew":false}',
     b',"keep_volumes":false}',
     b',"routing_key":""}',
     b',"old_disk":""}',
@@ -100,6 +101,8 @@ def older_form(data: bytes) -> bytes:
     fields = _decode_fields(data)
     if set(fields) in _UNCHANGED_REQUESTS:
         return data
+    if set(fields) == {"name", "role", "dry_run"}:  # most other requests have always sent dry_run
+        return _without_suffixes(data, (b',"dry_run":false}',))
     for name in fields.keys() & _SPEC_FIELDS:
         fields[name] = msgspec.Raw(_without_suffixes(bytes(fields[name]), _EMPTY_SPEC_SUFFIXES))
     return _without_suffixes(msgspec.json.encode(fields), _EMPTY_REQUEST_SUFFIXES)

@@ -66,6 +66,7 @@ class JoinClusterRequest(Value, frozen=True):
     the fingerprint to check that they can reach the host. `witness` asks to join as a voter that
     runs no VMs and only breaks ties. `relays` are the URLs of the host's relays. `relay_connected`
     means that the host is connected to a relay, and therefore need not be reachable at `address`.
+    `renew` asks only for a new certificate for an existing member, and revokes the token.
     """
 
     name: str = ""
@@ -78,6 +79,7 @@ class JoinClusterRequest(Value, frozen=True):
     witness: bool = False
     relays: tuple[str, ...] = ()
     relay_connected: bool = False
+    renew: bool = False
 
 
 class MemberAddress(Value, frozen=True):

@@ -2,7 +2,8 @@
 
 The loop stops a guest that still runs under the old run permit and reports the split brain. The
 loop then moves the VM's disks to a separate directory ("sets them aside") and reports them. These
-old disks are removed only at an operator's request.
+old disks are removed only at an operator's request. A host that has been reinstalled reports which
+of its old disks no longer exist.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
@@ -13,6 +14,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import structlog
 from msgspec import UNSET
@@ -21,6 +23,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import old_disks
+from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
@@ -50,6 +53,7 @@ class OldDiskLoop:
         self._watch_task: asyncio.Task[None] | None = None
         self._disk_tasks: dict[str, asyncio.Task[None]] = {}
         self._found_running: set[str] = set()
+        self._found_after_join: set[str] = set()
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
@@ -64,27 +68,34 @@ class OldDiskLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        async for _ in self._ports.watch(lambda: (state().old_disks,)):
+        async for _ in self._ports.watch(lambda: (state().old_disks, state().members)):
             for key in sorted(state().old_disks):
                 if key not in self._disk_tasks and self._pending_record(key) is not None:
                     work = self._reconcile(key)
                     self._disk_tasks[key] = spawn(work, name=key, on_failure=self._on_failure)
 
     def _pending_record(self, key: str) -> OldDiskRecord | None:
-        """Return the old disk's record if this node must set it aside or remove it."""
-        old_disk = self._ports.state().old_disks.get(key)
+        """Return the old disk's record if this node must set it aside, find it or remove it."""
+        state = self._ports.state()
+        old_disk = state.old_disks.get(key)
         if old_disk is None or old_disk.node != self._ports.node:
             return None
-        return old_disk if old_disk.awaited or old_disk.deleting else None
+        member = state.members.get(old_disk.node)
+        predates_join = member is not None and old_disk.at_ms < member.joined_at_ms
+        may_be_gone = predates_join and key not in self._found_after_join
+        return old_disk if old_disk.awaited or old_disk.deleting or may_be_gone else None
 
     async def _reconcile(self, key: str) -> None:
         failures = 0
         try:
             while (old_disk := self._pending_record(key)) is not None:
                 try:
-                    await (
-                        self._set_aside(old_disk) if old_disk.awaited else self._remove(old_disk)
-                    )
+                    if old_disk.awaited:
+                        await self._set_aside(old_disk)
+                    elif old_disk.deleting:
+                        await self._remove(old_disk)
+                    else:
+                        await self._forget_if_gone(old_disk)
                 except BlixardError as error:
                     _log.warning(
                         "failed to process old disks, retrying", vm=old_disk.name, error=str(error)
@@ -94,6 +105,25 @@ class OldDiskLoop:
         finally:
             del self._disk_tasks[key]
             self._found_running.discard(key)
+
+    async def _forget_if_gone(self, old_disk: OldDiskRecord) -> None:
+        """Remove the record of an old disk of which no file has survived a reinstallation."""
+        ports, files = self._ports, [Path(path) for path in old_disk.paths]
+        layouts = (self._layout, *await ports.pools.available_layouts())
+        available = {
+            path for layout in layouts for path in layout.old_disk_directories(old_disk.id)
+        }
+        if unknown := [file for file in files if file.parent not in available]:
+            raise BlixardError(Code.UNAVAILABLE, f"the storage of {unknown[0]} is not available")
+        with file_errors("looking for old disks"):
+            exists = await in_thread(lambda: any(file.exists() for file in files))
+        await ports.read_index()
+        vm = ports.state().vms.get(old_disk.vm)
+        if exists or (vm is not None and vm.returning_to == old_disk.id):  # a return moves files
+            self._found_after_join.add(old_disk.id)
+        elif self._pending_record(old_disk.id) == old_disk:
+            _log.warning("an old disk no longer exists", vm=old_disk.name, id=old_disk.id)
+            await ports.propose(ReportOldDisk(id=old_disk.id))
 
     async def _merge_changes(self, old_disk: OldDiskRecord) -> None:
         """Merge the overlays of an interrupted migration, so that each old disk is one file."""

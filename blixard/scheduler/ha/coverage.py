@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from blixard.model.ha import HaMode, LeaseState
+from blixard.model.ha import VOTERS_MIN, HaMode, LeaseState
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha.brakes import lost_nodes, suggests_network_failure
 from blixard.scheduler.ha.watch import LeaseWatch
@@ -74,6 +74,29 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
         yield (
             f"while the host of node {node} is off, the loss of one more voter costs the quorum: "
             "no VM could fail over, so high availability protects no VM meanwhile"
+        )
+
+
+def demotion_warnings(state: ClusterState, node: str) -> Iterator[str]:
+    """Name the VMs that have no high availability if a node does not vote."""
+    voters = sum(member.name != node for member in state.voters())
+    names = [vm.name for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART]
+    if names and voters < VOTERS_MIN:
+        yield (
+            f"without the vote of {node}, high availability does not cover "
+            f"{format_vm_names(names)}: it needs {VOTERS_MIN} voters, and the cluster is left with "
+            f"{voters}. Promote another node, or add a host or a witness"
+        )
+
+
+def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
+    """Name the VMs that lack the voters or the nodes of a shared pool once a node is removed."""
+    yield from demotion_warnings(state, node)
+    vms = (vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART)
+    if names := [vm.name for vm in vms if _loses_pool_cover(state, vm, node, {node})]:
+        yield (
+            f"without node {node}, high availability does not cover {format_vm_names(names)}: "
+            "fewer than two nodes can use the shared pool and the required networks"
         )
 
 

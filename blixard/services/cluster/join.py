@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from functools import partial
 
+import structlog
 from msgspec import UNSET, UnsetType
 
 from blixard.aiokit.blocking import in_thread
@@ -31,7 +32,10 @@ from blixard.services.validation.version_gate import check_levels
 from blixard.services.views.members import address_view
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
+from blixard.state.nodes.enrolments import enrolment_blocker
 from blixard.state.results import FUTURE_SLACK_MS
+
+_log = structlog.get_logger(__name__)
 
 _CALL_ERROR_CODES = (
     Code.UNAVAILABLE,
@@ -48,15 +52,22 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     and does not consume another use of the enrolment token.
     """
     node_ctx = ctx.node_ctx
+    if request.renew and ctx.stored_outcome() is None:
+        _check_renewal_token(ctx)
     try:
         peer_id = _validate_join(node_ctx, request)
         check_levels(node_ctx.state, request, 0)
         await in_thread(
             partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx))
         )
+        renewing = (
+            _member_to_renew(node_ctx.state, request.name, peer_id) if request.renew else None
+        )
     except BlixardError as error:
         record_denied(node_ctx, ctx.call, error)
         raise
+    if renewing is not None:
+        return await _renew_with_token(ctx, request, renewing)
 
     witness = WitnessRecord(version=request.version, level=request.level)
 
@@ -108,6 +119,57 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
             if peer.id != member_id and peer.role is not MemberRole.AGENT
         ),
         agent=member.role is MemberRole.AGENT,
+    )
+
+
+def _check_renewal_token(ctx: CallContext) -> None:
+    """Raise UNAUTHENTICATED unless the caller's token is usable, and has a single use left."""
+    token = ctx.node_ctx.state.enrolments.get(ctx.call.principal.name)
+    blocker = enrolment_blocker(token, ctx.node_ctx.now_ms())
+    if not blocker and token is not None and token.uses_left > 1:
+        blocker = "the enrolment token is for several hosts, and a renewal would revoke it"
+    if blocker:
+        why = f"{blocker}: run 'blixard cluster token create' on another node"
+        raise BlixardError(Code.UNAUTHENTICATED, why, field="token")
+
+
+def _member_to_renew(state: ClusterState, name: str, peer_id: str) -> MemberRecord:
+    """Return the member whose certificate the caller may renew.
+
+    A token alone must not suffice, or a token for an agent could take over a voter's identity.
+
+    :raises BlixardError: unless the caller has the member's peer key.
+    """
+    member = state.members.get(name)
+    if member is None:
+        why = f"there is no member {name}: see docs/operations/certificates.md"
+        raise BlixardError(Code.NOT_FOUND, why, field="name")
+    if not peer_id or peer_id != member.peer_id:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"this host does not have the peer key of {name}: restore pki/peer.key, or see "
+            "docs/operations/certificates.md",
+            field="certificate_request",
+        )
+    return member
+
+
+async def _renew_with_token(
+    ctx: CallContext, request: r.JoinClusterRequest, member: MemberRecord
+) -> r.JoinClusterReply:
+    """Issue a certificate without the cluster's secrets, which the member already has.
+
+    A node that was off during an upgrade holds the cluster at its old feature level, so the token
+    is spent with a command that all levels have.
+    """
+    await ctx.commit(lambda _: Decision(body=c.RevokeEnrolment(id=ctx.call.principal.name)))
+    issued = await _issue_certificate(ctx.node_ctx, request.certificate_request, member)
+    _log.info("renewed a node's certificate", node=member.name, token_id=ctx.call.principal.name)
+    return r.JoinClusterReply(
+        cluster_id=ctx.node_ctx.state.cluster_id,
+        id=member.id,
+        certificate=issued.certificate.decode(),
+        ca_certificate=issued.ca_certificate.decode(),
     )
 
 

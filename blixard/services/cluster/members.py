@@ -7,6 +7,9 @@ configuration to match.
 from __future__ import annotations
 
 import asyncio
+from itertools import compress
+
+from msgspec.structs import replace
 
 from blixard.consensus.raft.membership import Membership
 from blixard.model import requests as r
@@ -15,10 +18,11 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
+from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import replica_warnings
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
-from blixard.services.cluster.reachability import with_probed_reachability
+from blixard.services.cluster.reachability import is_reachable, with_probed_reachability
 from blixard.services.replication.last_copies import (
     check_before_removal,
     check_lost_node_has_no_vms,
@@ -72,9 +76,11 @@ class MemberService:
         """
         role = request.role
         assert role is not None, "validation requires a role"
-        membership = require_membership(ctx.node_ctx)
+        require_membership(ctx.node_ctx)
         if role is not MemberRole.VOTER and ctx.stored_outcome() is None:
-            await check_quorum_without(membership, require_member(ctx.node_ctx.state, request.name))
+            await check_quorum_without(
+                ctx.node_ctx, require_member(ctx.node_ctx.state, request.name)
+            )
 
         def decide(state: ClusterState) -> Decision:
             member = require_member(state, request.name)
@@ -82,8 +88,15 @@ class MemberService:
                 return Decision(body=None)
             return Decision(body=c.ChangeMember(name=member.name, role=role))
 
-        await ctx.commit(decide)
-        return _reply(ctx.node_ctx, request.name)
+        if request.dry_run:
+            ctx.dry_run(decide(ctx.node_ctx.state).body)
+        else:
+            await ctx.commit(decide)
+        reply = _reply(ctx.node_ctx, request.name)
+        if role is MemberRole.VOTER:
+            return reply
+        warnings = coverage.demotion_warnings(ctx.node_ctx.state, request.name)
+        return replace(reply, warnings=tuple(warnings))
 
     async def remove_member(
         self, ctx: CallContext, request: r.RemoveMemberRequest
@@ -102,9 +115,13 @@ class MemberService:
         def decide(state: ClusterState) -> Decision:
             member = state.members.get(request.name)
             member_id = 0 if member is None else member.id
+            warnings = (
+                *replica_warnings.removal_warnings(state, request.name),
+                *coverage.removal_warnings(state, request.name),
+            )
             return Decision(
                 body=c.RemoveMember(name=request.name, id=member_id, data_lost=request.data_lost),
-                memo="\n".join(replica_warnings.removal_warnings(state, request.name)).encode(),
+                memo="\n".join(warnings).encode(),
             )
 
         outcome = await ctx.commit(decide)
@@ -127,7 +144,7 @@ class MemberService:
                 field="name",
             )
         if member.role is MemberRole.VOTER:
-            await check_quorum_without(membership, member)
+            await check_quorum_without(ctx.node_ctx, member)
             await ctx.commit_preliminary(demoted)
         async for status in membership.watch_status():
             if member.id not in status.configuration.voters:
@@ -211,7 +228,7 @@ def check_local_node(node_ctx: NodeContext, name: str) -> None:
         )
 
 
-async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
+async def check_quorum_without(node_ctx: NodeContext, member: MemberRecord) -> None:
     """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
     :raises BlixardError: FAILED_PRECONDITION if too few voters have become reachable within
@@ -219,7 +236,7 @@ async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
         responses from its followers yet, so they all look unreachable.
     """
     deadline = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS
-    while reason := _quorum_loss_reason(raft, member):
+    while reason := await _quorum_loss_reason(node_ctx, member):
         if asyncio.get_running_loop().time() > deadline:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -230,14 +247,23 @@ async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
         await asyncio.sleep(POLL_SECONDS)  # poll, because Raft does not signal follower activity
 
 
-def _quorum_loss_reason(raft: Membership, member: MemberRecord) -> str:
+async def _quorum_loss_reason(node_ctx: NodeContext, member: MemberRecord) -> str:
+    raft = require_membership(node_ctx)
     status = raft.status()
     if not status.is_leader or member.id not in status.configuration.voters:
         return ""
-    reachable = {node for node, progress in raft.member_progress().items() if progress.active} | {
-        status.node
-    }
     remaining_voters = [node for node in status.configuration.voters if node != member.id]
+    active = {node for node, progress in raft.member_progress().items() if progress.active}
+
+    # Raft counts a voter as active for some time after the voter has failed.
+    async def responds(voter: int) -> bool:
+        if voter == status.node:
+            return True
+        record = node_ctx.state.member_by_id(voter)
+        return voter in active and record is not None and await is_reachable(node_ctx, record.name)
+
+    responses = await asyncio.gather(*map(responds, remaining_voters))
+    reachable = set(compress(remaining_voters, responses))
     return no_quorum_reason(remaining_voters, reachable) if remaining_voters else ""
 
 

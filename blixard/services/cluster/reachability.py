@@ -21,14 +21,15 @@ async def with_probed_reachability(
     """Return the members, marking those that do not respond to this node as unreachable."""
 
     async def probe(member: Member) -> Member:
-        if member.name == node_ctx.node or await _is_reachable(node_ctx, member.name):
+        if member.name == node_ctx.node or await is_reachable(node_ctx, member.name):
             return member
         return replace(member, state=MemberState.UNREACHABLE)
 
     return tuple(await asyncio.gather(*map(probe, members)))
 
 
-async def _is_reachable(node_ctx: NodeContext, node: str) -> bool:
+async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
+    """Return whether another node answers a call now."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
             await node_ctx.call_peer(node, HealthCheckRequest())

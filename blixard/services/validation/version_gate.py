@@ -25,6 +25,7 @@ from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.requests import CreateVmRequest
+from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
@@ -84,6 +85,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield "conditions", LIVE_CHANGES_LEVEL
     if isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest) and request.pool:
         yield "pool", c.POOL_RESTORES_LEVEL
+    if isinstance(request, r.SetMemberRoleRequest) and request.dry_run:
+        yield "dry_run", ROLE_DRY_RUN_LEVEL
     rules = getattr(request, "rules", None)
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL

@@ -365,3 +365,30 @@ async def test_voter_renews_the_certificate_of_a_learner(first: SeedNode, tmp_pa
                 call_voter=lambda q, a=caller: call_rpc(q, a),  # type: ignore[misc]
             )
         assert caught.value.code is Code.PERMISSION_DENIED
+
+
+async def test_renewal_needs_a_fresh_token_and_the_peer_key(
+    first: SeedNode, tmp_path: Path
+) -> None:
+    addresses, data = [first.address()], tmp_path / "data"
+    spent = await first.token(role=MemberRole.AGENT)
+    identity = await joiner(tmp_path).stage(addresses, spent)
+    staging.commit(data)
+    staging.complete(data)
+    (data / "pki/node-name").unlink()
+    before, token = (data / "pki/node.pem").read_bytes(), await first.token()
+    for name, presented, message in (
+        ("second", spent, "is used up"),
+        ("second", await first.token(role=MemberRole.AGENT, uses=2), "for several hosts"),
+        ("founder", token, "does not have the peer key of founder"),
+        ("third", token, "no member third"),
+    ):
+        with pytest.raises(BlixardError, match=message):
+            await joiner(tmp_path, name).renew(addresses, presented)
+    assert len(await denied_events(first)) == 4
+    assert (data / "pki/node.pem").read_bytes() == before
+
+    assert await joiner(tmp_path).renew(addresses, token) == identity
+    assert (data / "pki/node.pem").read_bytes() != before
+    with pytest.raises(BlixardError, match="was revoked"):
+        await joiner(tmp_path).renew(addresses, token)

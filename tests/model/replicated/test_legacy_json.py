@@ -68,6 +68,8 @@ FIELDS_OF_LEVEL_21 = {
     r.RestoreVmRequest: {"keep_volumes"},
     r.RecoverVmRequest: {"old_disk"},
     r.SetNotificationTargetRequest: {"routing_key"},
+    r.JoinClusterRequest: {"renew"},
+    r.SetMemberRoleRequest: {"dry_run"},
     r.CheckVmDisksRequest: {"confirm_off", "old_disk"},
 }
 
