@@ -12,6 +12,7 @@ from ansible_collections.blixard.core.tests.unit.api_server import ApiServer
 from tests.collection.conftest import Begin
 from tests.collection.fake_cluster import SmallCluster
 from tests.collection.hosts import Hosts
+from tests.support.programs.stand_in_guest import stand_in_guest
 
 pytestmark = pytest.mark.slow
 NAMES = ("node1", "node2", "node3")
@@ -118,3 +119,21 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
     assert code == 0, done
     assert hosts.reboots == ["node2", "node1"]
     assert {node["state"] for node in cluster.nodes.values()} == {"active"}
+
+
+@pytest.mark.long
+def test_guests_in_an_outdated_qemu_migrate_without_a_reboot(
+    cluster: SmallCluster, hosts: Hosts
+) -> None:
+    cluster.put("web1", "node1")
+    cluster.put("db1", "node2")
+    variables = {"blixard_migrate_outdated": True, "blixard_qemu_runtime_directory": "{{ here }}"}
+    with (
+        stand_in_guest(hosts.root / "node1", "uuid-web1", outdated=True),
+        stand_in_guest(hosts.root / "node2", "uuid-db1", outdated=False),
+        stand_in_guest(hosts.root / "node2", "unmanaged", outdated=True),
+    ):
+        code, done = hosts.run(**variables)
+    assert code == 0, done
+    assert (cluster.calls, hosts.reboots) == ([("drain", "node1"), ("return", "node1")], [])
+    assert re.search(r"node1 +done .* 1 guest in an outdated QEMU", done)

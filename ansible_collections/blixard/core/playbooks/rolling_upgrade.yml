@@ -62,6 +62,7 @@
         include_witness: true
         wait: true
         wait_timeout: 600
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       register: blixard_now
 
     - name: Show the node's version

@@ -27,9 +27,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         result = dict(change_result(f"member {name}", member and _diff_fields(member), None, check_mode), member=None)
         if member and not check_mode:
             request = {"name": name, "data_lost": params["data_lost"]}
-            reply = client.call("MemberService/RemoveMember", request, params["wait_timeout"])
-            if reply.get("warnings"):
-                result["warnings"] = reply["warnings"]
+            result.update(_warnings(client.call("MemberService/RemoveMember", request, params["wait_timeout"])))
+        elif member:
+            result.update(_preview_demotion(client, member))
         return result
     if member is None:
         missing = ApiError(
@@ -49,9 +49,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         wanted["leads"] = False
     result = dict(change_result(f"member {name}", _diff_fields(member), wanted, check_mode), member=member)
     if check_mode:
-        return result
+        return result if wanted["role"] == "voter" else dict(result, **_preview_demotion(client, member))
     if wanted["role"] != member["role"]:
-        client.call("MemberService/SetMemberRole", {"name": name, "role": wanted["role"]})
+        result.update(_warnings(client.call("MemberService/SetMemberRole", {"name": name, "role": wanted["role"]})))
     try:
         if params["role"] and params["wait"] or params["leader"]:
             member = _wait_for_role(client, name, params["wait_timeout"])
@@ -60,6 +60,21 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     except ApiError as error:
         raise error.with_partial(result)
     return dict(result, member=_find_member(client, name))
+
+
+def _warnings(reply: dict) -> dict:
+    return {"warnings": reply["warnings"]} if reply.get("warnings") else {}
+
+
+def _preview_demotion(client: Client, member: dict) -> dict:
+    """Return the warnings that the loss of a member's vote would cause."""
+    if member["role"] != "voter":
+        return {}
+    request = {"name": member["name"], "role": "learner", "dry_run": True}
+    try:
+        return _warnings(client.call("MemberService/SetMemberRole", request))
+    except ApiError:  # an older cluster, or an obstacle that an earlier task of the play would remove
+        return {}
 
 
 def _find_member(client: Client, name: str) -> dict | None:

@@ -56,7 +56,7 @@ options:
 attributes:
   check_mode:
     support: partial
-    details: Shows the change, but not whether the cluster would reject it.
+    details: Shows the change and the VMs that would lose HA, but not whether the cluster would reject it.
   diff_mode:
     support: full
   action:

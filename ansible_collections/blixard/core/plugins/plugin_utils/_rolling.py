@@ -66,15 +66,27 @@ def forecast(hosts, order):
     return "\n".join(lines)
 
 
+def _drain_reasons(host):
+    """Return the reasons for a reboot or, without any, the reason for a drain alone."""
+    if host.get("why") or not host.get("outdated"):
+        return list(host.get("why", ()))
+    count = len(host["outdated"])
+    return ["{0} guest{1} in an outdated QEMU".format(count, "" if count == 1 else "s")]
+
+
 def _reasons(work):
-    reasons = list(work["why"])
+    reasons = _drain_reasons(work)
     if work["packages"]:
         count = len(work["packages"])
         reasons.append("{0} package{1} to upgrade".format(count, "" if count == 1 else "s"))
     if work["left"]:
         reasons.append(RESUMED_REASON)
     text = ", ".join(reasons) or "custom upgrade tasks"
-    return text if work["why"] else text + "; the host is drained if a reboot becomes necessary"
+    if _drain_reasons(work):
+        return text
+    if "qemu-system-x86" in work["packages"]:
+        return text + "; the host is drained if guests are left in an outdated QEMU"
+    return text + "; the host is drained if a reboot becomes necessary"
 
 
 def _step(step):
@@ -148,10 +160,13 @@ def table(outcomes):
                 _migrations_cell(outcome.get("drain")),
                 _reboot_cell(outcome),
                 _migrations_cell(outcome.get("return")),
-                ", ".join(outcome.get("why", ())) or (RESUMED_REASON if outcome.get("resumed") else "-"),
+                ", ".join(_drain_reasons(outcome)) or (RESUMED_REASON if outcome.get("resumed") else "-"),
             )
         )
         texts = [outcome["message"], *outcome.get("notes", ())]
+        if outcome.get("still_outdated"):
+            names = ", ".join(sorted(outcome["still_outdated"]))
+            texts.append("these VMs cannot migrate, and keep their outdated QEMU until you restart them: " + names)
         below += ["{0}: {1}".format(outcome["host"], text) for text in texts if text]
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     lines = ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]

@@ -1,5 +1,5 @@
 ---
-- name: Get the host's name
+- name: Gather the host's facts
   ansible.builtin.setup:
     gather_subset: [min]
   register: blixard_reached
@@ -8,10 +8,21 @@
 - name: Get the host's cluster status
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_seen
   changed_when: false
   failed_when: false
   check_mode: false
+  when: blixard_reached is reachable
+
+- name: Ask the daemon for the node's name
+  ansible.builtin.command:
+    argv: [blixard, cert, show, --quiet]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
+  register: blixard_named
+  changed_when: false
+  check_mode: false
+  failed_when: false
   when: blixard_reached is reachable
 
 - name: Record the host's view of the cluster
@@ -27,7 +38,10 @@
   when: blixard_removers | length == 0
 
 - name: Continue on one of the remaining members
-  ansible.builtin.include_tasks: remove_member.yml
+  ansible.builtin.include_tasks:
+    file: remove_member.yml
+    apply:
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   when: inventory_hostname == blixard_removers[0].host
 
 - name: Stop the daemon and etcd on the removed host, and delete its etcd keys

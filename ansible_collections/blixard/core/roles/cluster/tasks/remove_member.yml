@@ -30,6 +30,20 @@
         - blixard_data_lost | bool
         - blixard_leaving.state in ['ready', 'catching_up'] or blixard_leaving.id in blixard_views | map(attribute='id')
 
+    - name: Find the VMs that lose high availability with the node's vote
+      ansible.builtin.command:
+        argv: [blixard, cluster, demote, --dry-run, "{{ blixard_remove }}"]
+      register: blixard_preview
+      changed_when: false
+      failed_when: false # the removal itself reports any obstacle
+      check_mode: false
+
+    - name: Show the VMs that lose high availability
+      ansible.builtin.debug:
+        msg: "{{ blixard_preview.stderr_lines | select('search', 'warning:') | list }}"
+      changed_when: true # shows the message even if Ansible hides unchanged tasks
+      when: "'warning:' in blixard_preview.stderr"
+
     - name: Migrate the node's data to other nodes
       ansible.builtin.include_tasks: evacuate.yml
       when:
@@ -41,6 +55,7 @@
         argv: "{{ ['blixard', 'cluster', 'remove', '--yes', blixard_remove] + blixard_data_lost_option }}"
       vars:
         blixard_data_lost_option: "{{ ['--data-lost'] if blixard_data_lost | bool else [] }}"
+      register: blixard_removed
       changed_when: true
 
     - name: Report the removal
@@ -48,6 +63,7 @@
         msg: >-
           {{ blixard_remove }} {{ 'would be removed.' if ansible_check_mode else 'was removed.
           Remove it from the inventory.' }}
+          {{ blixard_removed.stderr_lines | default([]) | select('search', 'warning:') | join(' ') }}
       changed_when: ansible_check_mode
 
 - name: Remove the node's etcd member

@@ -1,6 +1,8 @@
 ---
 # This host's node name, and the cluster status that the host reports.
-blixard_member: "{{ (blixard_settings | default({})).node.name | default(ansible_facts.hostname) }}"
+blixard_member: >-
+  {{ blixard_named.stdout | default('') or (blixard_settings | default({})).node.name | default('')
+     or ansible_facts.hostname | lower }}
 blixard_is_witness: "{{ blixard_witness | default(false) | bool }}"
 blixard_status: "{{ blixard_seen.stdout | from_json }}"
 

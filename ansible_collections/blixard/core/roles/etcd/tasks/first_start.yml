@@ -32,6 +32,7 @@
 - name: Wait until the cluster has a leader
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   delegate_to: "{{ blixard_etcd_seed }}"
   run_once: true
   register: blixard_etcd_cluster

@@ -8,6 +8,7 @@
     - name: Create an enrolment token
       ansible.builtin.command:
         argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + blixard_role_option }}"
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       vars:
         blixard_role_option: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
       delegate_to: "{{ blixard_etcd_seed }}"

@@ -57,4 +57,5 @@
         name: "{{ blixard_etcd_name }}"
         wait: true
         transport: target
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       when: blixard_etcd_own.is_node

@@ -1,4 +1,13 @@
 ---
+# The daemon cannot be asked, because it does not start without etcd.
+- name: Read the name that the daemon has recorded
+  ansible.builtin.command:
+    argv: [cat, "{{ blixard_etcd_node_data }}/pki/node-name"]
+  register: blixard_etcd_named
+  changed_when: false
+  failed_when: false # a new host has no name yet
+  check_mode: false
+
 - name: Inspect the host
   ansible.builtin.script:
     cmd: >-

@@ -1,7 +1,9 @@
 ---
 blixard_etcd_tool: /usr/local/sbin/blixard-etcd
 blixard_etcd_files: /etc/blixard/etcd
-blixard_etcd_name: "{{ (blixard_settings | default({})).node.name | default(ansible_facts.hostname) }}"
+blixard_etcd_name: >-
+  {{ blixard_etcd_named.stdout | default('') or (blixard_settings | default({})).node.name | default('')
+     or ansible_facts.hostname | lower }}
 blixard_etcd_node_data: "{{ (blixard_settings | default({})).node.data_dir | default('/var/lib/blixard') }}"
 blixard_etcd_prefix: "{{ (blixard_settings | default({})).consensus.etcd.prefix | default('/blixard') }}"
 

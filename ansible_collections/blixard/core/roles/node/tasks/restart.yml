@@ -4,6 +4,7 @@
 - name: Wait until the quorum does not depend on this node
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_quorum
   changed_when: false
   failed_when: false
@@ -43,6 +44,7 @@
 - name: Wait until the node has rejoined the cluster
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_back
   changed_when: false
   until: blixard_back.rc == 0 and blixard_own_record.state | default('') in ['ready', 'unknown']

@@ -1,7 +1,18 @@
 ---
+- name: Ask the daemon for the node's name
+  ansible.builtin.command:
+    argv: [blixard, cert, show, --quiet]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
+  register: blixard_named
+  changed_when: false
+  check_mode: false
+  failed_when: false
+  when: inventory_hostname in blixard_outdated
+
 - name: Check whether the node is in contact with a leader
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_contact
   changed_when: false
   failed_when: false

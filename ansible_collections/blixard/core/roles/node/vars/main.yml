@@ -118,7 +118,9 @@ blixard_engine: >-
 blixard_engines: "{{ blixard_data.stdout_lines | select('in', ['raft', 'etcd']) }}"
 
 # Name of the node in the cluster.
-blixard_member: "{{ (blixard_settings.node | default({})).name | default(ansible_facts.hostname) }}"
+blixard_member: >-
+  {{ blixard_named.stdout | default('') or (blixard_settings | default({})).node.name | default('')
+     or ansible_facts.hostname | lower }}
 
 # The hosts, in play order, whose installation or settings changed after the daemon started.
 blixard_outdated: >-

@@ -26,6 +26,7 @@
           {{ ['blixard', 'vm', 'backup', 'offsite', 'fetch-state', blixard_recover_bucket_file,
               '--key', blixard_recover_bucket_key, '--to', blixard_recover_directory ~ '/state']
              + [blixard_recover_state_id] | select | list }}
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       vars:
         blixard_recover_bucket_file: >-
           {{ blixard_settings.backup.buckets[blixard_recover_bucket]
@@ -41,6 +42,7 @@
         argv: >-
           {{ ['blixard', 'cluster', 'recovery', 'plan', blixard_recover_directory ~ '/state', '--output', 'json']
              + blixard_recover_pool_options + blixard_recover_mode_option }}
+      environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       register: blixard_recover_planned
       changed_when: ansible_check_mode and blixard_recover_status.is_empty
 

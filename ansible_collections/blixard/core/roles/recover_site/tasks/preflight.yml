@@ -19,6 +19,7 @@
 - name: Ask each host for its cluster
   ansible.builtin.command:
     argv: [blixard, cluster, recovery, status, --output, json]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_recover_seen
   changed_when: false
   failed_when: false # a new host has no daemon

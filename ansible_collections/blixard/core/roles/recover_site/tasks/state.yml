@@ -21,6 +21,7 @@
 - name: Wait until the restored cluster responds
   ansible.builtin.command:
     argv: [blixard, cluster, recovery, status]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_recover_started
   changed_when: false
   until: blixard_recover_started.rc == 0

@@ -7,6 +7,7 @@
           'blixard', 'cluster', 'recovery', 'restore-vms', '--hosts-are-off', '--output', 'json',
           '--at-once', blixard_recover_at_once | string, '--start' if blixard_recover_start | bool else '--no-start']
          + blixard_recover_pool_options + (blixard_recover_additions if blixard_recover_new_vms | bool else []) }}
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   vars:
     blixard_recover_additions: >-
       {{ blixard_recover_plan.vms | selectattr('is_new') | map(attribute='name') | map('regex_replace', '^', '--add=')
@@ -32,6 +33,7 @@
 - name: Resume backups and cleanup
   ansible.builtin.command:
     argv: [blixard, cluster, recovery, resume]
+  environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   changed_when: true
   when: blixard_recover_resume | bool and not blixard_recover_rehearsal | bool
 

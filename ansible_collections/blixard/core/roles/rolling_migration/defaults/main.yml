@@ -4,6 +4,8 @@ blixard_at_once: 1
 blixard_without_majority: false
 blixard_upgrade: running
 blixard_upgrade_tasks: ""
+blixard_debian_release: ""
+blixard_migrate_outdated: true
 blixard_reboot_check_tasks: ""
 blixard_most_uptime_hours: 0
 blixard_before_tasks: ""

@@ -9,12 +9,16 @@ if [ -e /run/reboot-required ]; then
 fi
 
 # Ignore kernels of another flavour, because the host would not boot them.
+# In Debian 13, a version looks like 6.12.43+deb13-amd64 or 6.12.74+deb13+1-amd64.
+flavour_of() {
+    echo "$1" | sed -E 's/^([0-9.+~-]|deb|bpo)*//'
+}
 running=$(uname -r)
-flavour=$(echo "$running" | sed 's/^[0-9.+~-]*//')
+flavour=$(flavour_of "$running")
 newest=$(
     for kernel in /boot/vmlinuz-*"$flavour"; do
         version=${kernel#/boot/vmlinuz-}
-        if [ -e "$kernel" ] && [ "$(echo "$version" | sed 's/^[0-9.+~-]*//')" = "$flavour" ]; then
+        if [ -e "$kernel" ] && [ "$(flavour_of "$version")" = "$flavour" ]; then
             echo "$version"
         fi
     done | sort -V | tail -n 1

@@ -7,7 +7,8 @@ argument_specs:
     description:
       - Processes the hosts of the play in sequence and upgrades their packages. If a host needs a
         reboot, the role drains it, reboots it, waits until it is healthy, and migrates its VMs
-        back. A host that needs no reboot keeps its VMs.
+        back. A host whose guests run in an outdated QEMU is drained without a reboot. Any other
+        host keeps its VMs.
       - No host is changed until all hosts have passed the preflight checks. The run stops at the
         first host that fails.
       - Progress is recorded in the cluster. To resume an interrupted run, run the role again.
@@ -41,6 +42,22 @@ argument_specs:
             The tasks run on every host in every run.
         type: str
         default: ""
+      blixard_debian_release:
+        description:
+          - V(13) upgrades the hosts that run Debian 12 to Debian 13, one host at a time. Each of
+            them is drained first, and rebooted afterwards. Blixard must be installed from its
+            Debian package.
+        type: str
+        choices: ["", "13"]
+        default: ""
+        version_added: 0.17.0
+      blixard_migrate_outdated:
+        description:
+          - Drain a host whose guests started before its QEMU was updated, so that they continue in
+            the updated QEMU. The host is not rebooted for this.
+        type: bool
+        default: true
+        version_added: 0.17.0
       blixard_reboot_reason:
         description:
           - Why the host needs a reboot, or an empty string if it does not. By default, the role
@@ -86,7 +103,7 @@ argument_specs:
           - How to handle a VM that cannot migrate because it uses a host device or because no other
             node can host it.
           - V(refuse) stops the run before any host is changed, and lists each such VM.
-          - V(shut_down) shuts the VM down for the reboot, and starts it when the host is back.
+          - V(shut_down) shuts the VM down for the reboot or the QEMU update, and starts it when the host is back.
           - V(leave) keeps the VM on the host, which shuts it down during the reboot.
         type: str
         choices: [refuse, shut_down, leave]

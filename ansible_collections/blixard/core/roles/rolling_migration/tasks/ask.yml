@@ -1,7 +1,7 @@
 ---
 # Gather facts here, because at the start of the play a host that is booting would be dropped as
 # unreachable.
-- name: Get the host's name
+- name: Gather the host's facts
   ansible.builtin.setup:
     gather_subset: [min]
   ignore_unreachable: true

@@ -15,6 +15,7 @@
     at_once: "{{ blixard_moves_at_once }}"
     deadline: "{{ blixard_return_timeout }}"
     wait_timeout: "{{ blixard_return_timeout | int + 60 if blixard_return_timeout | int else omit }}"
+  environment: "{{ blixard_host_environment }}"
   register: blixard_returned
   failed_when: blixard_returned.error is defined and blixard_returned.node.state | default('') != 'active'
   when: blixard_has_guests

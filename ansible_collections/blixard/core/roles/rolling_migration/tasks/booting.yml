@@ -11,5 +11,6 @@
     include_witness: true
     wait: true
     wait_timeout: "{{ blixard_health_timeout }}"
+  environment: "{{ blixard_host_environment }}"
   failed_when: false
   ignore_unreachable: true

@@ -12,6 +12,7 @@
     state: active
     return_vms: "{{ blixard_return }}"
     wait_timeout: "{{ blixard_return_timeout | int or omit }}"
+  environment: "{{ blixard_host_environment }}"
   register: blixard_reverted
   failed_when: false
   when: blixard_has_guests and not (blixard_taken_out or blixard_left or blixard_serviced)

@@ -5,6 +5,7 @@
     name: "{{ blixard_member }}"
     wait: true
     wait_timeout: "{{ blixard_health_timeout }}"
+  environment: "{{ blixard_host_environment }}"
 
 - name: Wait until the hypervisor responds
   ansible.builtin.command:

@@ -8,6 +8,7 @@
         wait: true
         can_miss: "{{ 0 if blixard_without_majority else blixard_voters_of_turn | length }}"
         wait_timeout: "{{ blixard_health_timeout }}"
+      environment: "{{ blixard_host_environment }}"
 
     - name: Wait until etcd has quorum without this host
       ansible.builtin.command:
@@ -27,9 +28,13 @@
     - name: Check again whether the host needs a reboot
       ansible.builtin.include_tasks: why.yml
 
-    - name: Drain and reboot the host
+    - name: Check whether guests run in an outdated QEMU
+      ansible.builtin.include_tasks: outdated.yml
+      when: blixard_migrate_outdated | bool and blixard_has_guests and blixard_why | length == 0
+
+    - name: Drain the host, and reboot it if necessary
       ansible.builtin.include_tasks: service.yml
-      when: blixard_why | length > 0 or blixard_upgrade == 'drained' and blixard_to_upgrade
+      when: (blixard_why + blixard_to_renew) | length > 0 or blixard_upgrade == 'drained' and blixard_to_upgrade
 
     - name: Check the health of the host
       ansible.builtin.include_tasks: gate.yml

@@ -1,4 +1,10 @@
 ---
+# This is stored as a fact because custom tasks may gather the host's facts again.
+- name: Decide whether the host changes its Debian release
+  ansible.builtin.set_fact:
+    blixard_changes_release: >-
+      {{ blixard_release_unfinished or blixard_debian_release | string == '13' and blixard_release == 'Debian 12' }}
+
 - name: Check the host's guests, upgrades and reboot status
   ansible.builtin.include_tasks: needs.yml
   when: blixard_own.nodes is defined
@@ -14,10 +20,11 @@
       host: "{{ inventory_hostname }}"
       node: "{{ blixard_member }}"
       why: "{{ blixard_why | default([]) }}"
+      outdated: "{{ blixard_to_renew }}"
       packages: "{{ blixard_due }}"
       left: "{{ blixard_left }}"
       due: >-
-        {{ blixard_why | default([]) | length > 0 or blixard_to_upgrade or blixard_left }}
+        {{ (blixard_why | default([]) + blixard_to_renew) | length > 0 or blixard_to_upgrade or blixard_left }}
       steers: "{{ blixard_steers }}"
       plan: "{{ blixard_plan.operation | default(none) }}"
       homes: >-

@@ -15,6 +15,7 @@
     at_once: "{{ blixard_moves_at_once }}"
     deadline: "{{ blixard_drain_timeout }}"
     wait_timeout: "{{ blixard_drain_timeout | int + 60 if blixard_drain_timeout | int else omit }}"
+  environment: "{{ blixard_host_environment }}"
   register: blixard_drained
   when: blixard_has_guests
 
@@ -27,6 +28,10 @@
   ansible.builtin.include_tasks: upgrade_drained.yml
   when: blixard_upgrade == 'drained' and blixard_to_upgrade
 
+- name: Upgrade the host to Debian 13
+  ansible.builtin.include_tasks: release.yml
+  when: blixard_changes_release
+
 - name: Run the custom tasks while the host is drained
   ansible.builtin.include_tasks:
     file: "{{ blixard_drained_tasks | realpath }}"
@@ -37,3 +42,10 @@
 - name: Reboot the host if necessary
   ansible.builtin.include_tasks: reboot.yml
   when: blixard_why | length > 0
+
+- name: Record that the release upgrade is complete
+  ansible.builtin.file:
+    path: "{{ item }}"
+    state: absent
+  loop: ["{{ blixard_release_marker }}", /usr/local/sbin/blixard-release-upgrade]
+  when: blixard_changes_release

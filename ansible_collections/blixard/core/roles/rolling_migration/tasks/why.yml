@@ -7,4 +7,5 @@
 - name: Record the reasons for a reboot
   ansible.builtin.set_fact:
     blixard_why: >-
-      {{ [blixard_reboot_reason] | select if blixard_reboot_reason is defined else blixard_reasons.stdout_lines }}
+      {{ ['upgrade to Debian 13'] if blixard_changes_release
+         else [blixard_reboot_reason] | select if blixard_reboot_reason is defined else blixard_reasons.stdout_lines }}

@@ -1,7 +1,11 @@
 ---
-# Name of the node in the cluster.
+# Name of the node in the cluster. The host name stands in while the daemon does not respond.
 blixard_member: >-
-  {{ (blixard_settings | default({})).node.name | default(ansible_facts.hostname | default(inventory_hostname_short)) }}
+  {{ (blixard_settings | default({})).node.name | default('') or blixard_named.stdout | default('')
+     or ansible_facts.hostname | default(inventory_hostname_short) | lower }}
+
+# Each task sets this itself, so that the operator's custom tasks keep their environment.
+blixard_host_environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
 
 # The drain reason that this role sets. A resumed run uses it to recognize the nodes that it
 # drained.
@@ -36,7 +40,33 @@ blixard_due: >-
   {{ blixard_simulated.stdout_lines | default([]) | select('match', 'Inst ')
      | map('regex_replace', '^Inst (\S+).*$', '\1') }}
 blixard_to_upgrade: >-
-  {{ blixard_upgrade != 'never' and (blixard_due | length > 0 or blixard_upgrade_tasks | length > 0) }}
+  {{ blixard_upgrade != 'never' and (blixard_due | length > 0 or blixard_upgrade_tasks | length > 0)
+     and not blixard_changes_release }}
+
+# The VMs that run in an outdated QEMU, and those of them that a drain gives a new process.
+blixard_qemu_runtime_directory: /run/libvirt/qemu
+blixard_in_old_qemu: >-
+  {{ blixard_present.vms | default([]) | selectattr('uuid', 'in', blixard_old_processes.stdout_lines | default([]))
+     | map(attribute='spec.name') | list }}
+blixard_staying: >-
+  {{ (blixard_drained | default(blixard_plan) | default({})).operation.steps | default([])
+     | selectattr('way', 'eq', 'leave') | map(attribute='name') | list }}
+blixard_to_renew: "{{ blixard_in_old_qemu | reject('in', blixard_staying) | list }}"
+
+# The upgrade from Debian 12 to 13.
+blixard_release: >-
+  {{ ansible_facts.distribution | default('') }} {{ ansible_facts.distribution_major_version | default('') }}
+blixard_release_marker: /etc/ansible/facts.d/blixard_release_upgrade.fact
+blixard_release_unfinished: "{{ 'blixard_release_upgrade' in ansible_local | default({}) }}"
+# No drain plan reveals these VMs while all hosts still have the same QEMU.
+blixard_hyperv_specs: >-
+  {{ blixard_vms.vms | default([]) | selectattr('status.state', 'in', ['running', 'paused']) | map(attribute='spec')
+     | selectattr('hyperv', 'true') | list
+     if blixard_changes_release | default(false) and blixard_unmovable == 'refuse' else [] }}
+blixard_tied_to_release: >-
+  {{ (blixard_hyperv_specs | selectattr('vcpus', 'gt', 1) | list
+      + blixard_hyperv_specs | selectattr('max_vcpus') | selectattr('max_vcpus', 'gt', 1) | list)
+     | map(attribute='name') | unique | list }}
 
 # The task file that detects whether the host needs a reboot.
 blixard_check_file: >-
@@ -59,7 +89,20 @@ blixard_checks:
   - failed: "{{ 'cache_updated' not in blixard_lists | default({'cache_updated': false}) and not ansible_check_mode }}"
     message: "the package lists cannot be updated: {{ blixard_lists.msg | default('') }}"
   - failed: "{{ blixard_simulated.rc | default(0) != 0 }}"
-    message: "the packages cannot be upgraded: {{ blixard_simulated.stderr | default('') }}"
+    message: >-
+      the packages cannot be upgraded:
+      {{ blixard_simulated.stdout | default('') | trim if blixard_changes_release | default(false) else ''
+      }}{{ blixard_simulated.stderr | default('') }}
+  - failed: >-
+      {{ blixard_debian_release is truthy and blixard_own.nodes is defined
+         and blixard_release not in ['Debian 12', 'Debian 13'] }}
+    message: "blixard_debian_release needs Debian 12 or 13, and the host runs {{ blixard_release }}"
+  - failed: "{{ blixard_changes_release | default(false) and blixard_steers }}"
+    message: "the upgrade to Debian 13 would replace the Python in which Ansible runs: use another controller"
+  - failed: "{{ blixard_tied_to_release | length > 0 }}"
+    message: >-
+      VMs with hyperv and several vCPUs cannot be live-migrated to Debian 13:
+      {{ blixard_tied_to_release | join(', ') }}. Stop them, or set blixard_unmovable=shut_down
   # While an interrupted run has left a host drained, the other nodes may lack capacity. Each drain
   # is checked again when its batch starts.
   - failed: "{{ blixard_plan.error is defined and (blixard_left or blixard_expected | length == 0) }}"
@@ -133,6 +176,8 @@ blixard_became:
     {{ 'failed' if blixard_failure else 'reboots' if blixard_reboots else 'done' if blixard_done
        else 'not reached' if blixard_work.due else 'nothing to do' }}
   why: "{{ blixard_why | default([]) }}"
+  outdated: "{{ blixard_to_renew }}"
+  still_outdated: "{{ [] if blixard_why | default([]) else blixard_in_old_qemu | intersect(blixard_staying) }}"
   packages: "{{ blixard_due if blixard_upgraded | default({}) is changed else [] }}"
   drain: "{{ blixard_drained.operation | default(none) }}"
   rebooted: "{{ blixard_rebooted.rebooted | default(false) }}"

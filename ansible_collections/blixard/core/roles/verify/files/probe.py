@@ -29,7 +29,7 @@ def describe():
     settings = tomllib.loads(file.read_text(encoding="utf-8")) if file.exists() else {}
     node, migration = settings.get("node", {}), settings.get("migration", {})
     return {
-        "node": node.get("name") or socket.gethostname().partition(".")[0].lower(),
+        "node": node.get("name") or node_name(),
         "data_dir": node.get("data_dir", "/var/lib/blixard"),
         "stores": sorted(settings.get("backup", {}).get("stores", {})),
         "migration_port": int(migration.get("bind_address", ":7004").rpartition(":")[2]),
@@ -37,6 +37,12 @@ def describe():
         "probe_port": int(migration.get("native_ports", "7020").rpartition("-")[2]),
         "boot_id": Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip(),
     }
+
+
+def node_name():
+    """Return the name under which the daemon runs, which can differ from the host name."""
+    done = subprocess.run(["blixard", "cert", "show", "--quiet"], capture_output=True, text=True, check=False)
+    return done.stdout.strip() or socket.gethostname().partition(".")[0].lower()
 
 
 def doctor():

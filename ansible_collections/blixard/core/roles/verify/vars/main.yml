@@ -1,7 +1,8 @@
 ---
 blixard_verify_directory: /var/lib/blixard-verify
 blixard_verify_python: >-
-  {{ ansible_facts.discovered_interpreter_python | default(ansible_python_interpreter) | default('python3') }}
+  {{ ansible_facts.discovered_interpreter_python | default(ansible_python_interpreter) | default('python3')
+     | regex_replace('^auto(_[a-z]+)*$', 'python3') }}
 # The scripts travel as arguments. A task then needs one round trip, and nothing has to be installed first.
 blixard_verify_probe: ["{{ blixard_verify_python }}", -c, "{{ lookup('ansible.builtin.file', 'probe.py') }}"]
 blixard_verify_cleanup: ["{{ blixard_verify_python }}", -c, "{{ lookup('ansible.builtin.file', 'cleanup.py') }}"]
