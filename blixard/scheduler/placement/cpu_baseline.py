@@ -10,10 +10,11 @@ from msgspec.structs import replace
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
-_REMOVED_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
+_REMOVED_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx", "pcommit"})
 """CPU features that a host loses when it is updated.
 
-Microcode updates remove TSX, and Linux 5.6 removes MPX.
+Microcode updates remove TSX, and Linux 5.6 removes MPX. QEMU 7 emulates PCOMMIT, and QEMU 10 does
+not.
 
 A guest started with such a feature could not migrate to a host that is already updated.
 """

@@ -385,7 +385,7 @@ async def test_renewal_needs_a_fresh_token_and_the_peer_key(
     ):
         with pytest.raises(BlixardError, match=message):
             await joiner(tmp_path, name).renew(addresses, presented)
-    assert len(await denied_events(first)) == 4
+    assert sum(event.count for event in await denied_events(first)) == 4
     assert (data / "pki/node.pem").read_bytes() == before
 
     assert await joiner(tmp_path).renew(addresses, token) == identity

@@ -63,7 +63,7 @@ def expire_certificate(keys: Path, voter_keys: Path, monkeypatch: pytest.MonkeyP
     signer = copytree(voter_keys, keys.with_name("signer"))
     identity = identity_from_pem((keys / "node.pem").read_bytes())
     with monkeypatch.context() as patch:
-        patch.setattr("blixard.security.certificates.NODE_LIFETIME", timedelta(days=-1))
+        patch.setattr("blixard.security.certificates.NODE_LIFETIME", timedelta(0))
         pki.ensure(signer, identity=identity, names=["old.example"], now=datetime.now(UTC))
     (signer / "node.pem").replace(keys / "node.pem")
     rmtree(signer)

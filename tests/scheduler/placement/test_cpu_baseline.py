@@ -109,6 +109,10 @@ def test_emulated_baseline_of_debian_12_and_13_supports_x86_64_v3() -> None:
     assert "x2apic" not in found.features  # QEMU 7.2 does not emulate it
 
 
+def test_emulated_baseline_of_debian_12_survives_the_upgrade_to_13() -> None:
+    assert set(common("debian12").features) <= set(cpu("debian13").features)
+
+
 def test_newest_common_machine_type_is_chosen() -> None:
     assert common_machine([machines("debian13")]) == "pc-q35-10.0"
     assert common_machine([machines("debian13"), machines("debian12")]) == "pc-q35-7.2"

@@ -108,3 +108,16 @@ def test_plans_agree_with_libvirt_about_a_host_that_joins_later(
             if not blocker:
                 assert live_migration_blocker(record, other.node, home.node, state.platforms) == ""
     assert outcomes == {True, False}
+
+
+def test_guest_from_debian_12_migrates_to_the_same_cpu_with_debian_13(
+    pairs: list[tuple[Host, Host]],
+) -> None:
+    upgrades = [(old, new) for old, new in pairs if new.name == f"{old.name[:-2]}13"]
+    assert len(upgrades) > 50
+    blockers = []
+    for old, new in upgrades:
+        state = with_baseline(old.node, later=(new.node,))
+        record, _ = old.boot(state)
+        blockers.append(live_migration_blocker(record, old.node, new.node, state.platforms))
+    assert not any(blockers), "\n".join(filter(None, blockers))

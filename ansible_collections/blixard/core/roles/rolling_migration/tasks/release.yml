@@ -12,7 +12,7 @@
     dest: "{{ blixard_release_marker }}"
     mode: "0644"
 
-- name: Stop using the Python version that the upgrade removes
+- name: Stop using the Python version that the upgrade replaces
   ansible.builtin.set_fact:
     ansible_python_interpreter: /usr/bin/python3 # noqa: var-naming[no-role-prefix]
 
