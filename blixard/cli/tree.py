@@ -245,7 +245,7 @@ _HA = _group(
     over all VMs of a node yourself, use 'blixard vm recover --all --from NODE'. See
     docs/guides/high-availability.md.
     """,
-    *_commands("ha.commands", "status plan arm disarm"),
+    *_commands("ha.commands", "status plan arm disarm end-wait"),
 )
 _RECOVERY = _group(
     "recovery",

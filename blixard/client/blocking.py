@@ -172,6 +172,7 @@ class Client:
     ha_status = _blocking(AsyncClient.ha_status)
     ha_plan = _blocking(AsyncClient.ha_plan)
     set_ha_armed = _blocking(AsyncClient.set_ha_armed)
+    end_failover_wait = _blocking(AsyncClient.end_failover_wait)
     recover_vm = _blocking(AsyncClient.recover_vm)
     old_disks = _blocking(AsyncClient.old_disks)
     delete_old_disk = _blocking(AsyncClient.delete_old_disk)

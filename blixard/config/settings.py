@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, field
 
 from blixard.config.formats import relay_origin
+from blixard.model.ha import HOST_SHUTDOWN_SECONDS_MAX
 
 
 def _meta(
@@ -506,6 +507,26 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
             le=86400,
         ),
     ] = 60
+    host_shutdown_seconds: Annotated[
+        int,
+        _meta(
+            "Time that the guests have to shut down when their host shuts down. Guests that still "
+            "run are then powered off.",
+            unit="seconds",
+            ge=1,
+            le=HOST_SHUTDOWN_SECONDS_MAX,
+        ),
+    ] = 300
+    start_order_wait_seconds: Annotated[
+        int,
+        _meta(
+            "Time for which this host's VMs wait after its boot for a missing host that has VMs "
+            "with a lower autostart_order.",
+            unit="seconds",
+            ge=0,
+            le=86400,
+        ),
+    ] = 300
     nat_network: Annotated[
         str,
         _meta(
@@ -576,6 +597,17 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
             le=3600,
         ),
     ] = 30
+    cold_start_wait_seconds: Annotated[
+        int,
+        _meta(
+            "Time for which a failover that would lose data waits for the missing host after an "
+            "outage of the whole cluster. The leader's value applies, so use the same value on all "
+            "nodes.",
+            unit="seconds",
+            ge=0,
+            le=86400,
+        ),
+    ] = 600
 
 
 class Network(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from blixard.daemon.backup.stores import (
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
-from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
+from blixard.daemon.ha.lease import make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
 from blixard.daemon.host.node_report import build_node_record
@@ -55,9 +55,10 @@ from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.cluster.state_check_loop import StateCheckLoop
-from blixard.reconcile.fencing import Fencing, NoFencing
+from blixard.reconcile.fencing import NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
+from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.host.qemu_loop import QemuLoop
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
@@ -140,7 +141,7 @@ class NodeRuntime:
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
         self.node, self.peers, self._membership = node, peers, membership
         self.vm_loops: VmLoops | None = None
-        self._fencing: Fencing = NoFencing()
+        self.lease_loop: LeaseLoop | None = None
         self._cluster_loops_started = False
         self._cleanup = AsyncExitStack()
 
@@ -184,6 +185,7 @@ class NodeRuntime:
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             host_observations=self._host_monitor.observations,
+            power_progress=ProgressExchange(peers.call_peer),
             cluster_ports=ClusterPorts(
                 membership=membership,
                 incarnation=node.engine.identity.incarnation,
@@ -318,10 +320,10 @@ class NodeRuntime:
         therefore stop last. Call this method before `start_local_loops`, because loops stop in the
         reverse order of their start.
         """
-        self._fencing = loop = make_lease_loop(
+        self.lease_loop = loop = make_lease_loop(
             self.node, self.peers, self.health_loop.has_only_own_guests
         )
-        self._cleanup.push_async_callback(close_lease_loop, loop)
+        self._cleanup.push_async_callback(loop.close)
         loop.start()
         return loop
 
@@ -350,7 +352,8 @@ class NodeRuntime:
             images=node_ctx.images,
             image_replicas=node_ctx.image_ports.image_replicas,
             secrets=node_ctx.secrets,
-            fencing=self._fencing,
+            fencing=self.lease_loop or NoFencing(),
+            power_progress=node_ctx.power_progress,
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()

@@ -20,11 +20,11 @@ from blixard.daemon.cluster.engines import EtcdClusterSwitch
 from blixard.daemon.cluster.node_name import record_node_name
 from blixard.daemon.cluster.witness import joined_as_witness, runs_as_witness, witness_description
 from blixard.daemon.cluster_switch import ClusterSwitcher
-from blixard.daemon.ha.lease import release_lease_early
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import create_directories
 from blixard.daemon.host.hypervisor import make_backend
 from blixard.daemon.host.programs import require_programs
+from blixard.daemon.host.shutdown import HostShutdown, read_plan
 from blixard.daemon.joining.staging import initial_members
 from blixard.daemon.joining.startup import join_at_startup
 from blixard.daemon.listeners import Listeners
@@ -115,7 +115,8 @@ class Daemon:
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
         if not is_witness:
             lease_loop = runtime.start_lease_loop()
-            self._stop_first.push_async_callback(release_lease_early, lease_loop)
+            # Release the lease first, because the quorum is soon lost if all daemons stop together.
+            self._stop_first.push_async_callback(lease_loop.close)
             runtime.health_loop.start()
             backend = await self._open_backend(lease_loop)
             await runtime.start_local_loops(backend, self._listeners.address)
@@ -128,11 +129,19 @@ class Daemon:
         _log.info("ready", node=self.settings.node.name, **self.addresses)
 
     async def stop(self) -> None:
-        """Stop serving and finish work in progress. Guests keep running.
+        """Stop serving and finish work in progress. Guests keep running, unless the host stops.
 
         The listeners close before the components that serve their calls. The peer connections
         close last, because a leader needs them to transfer leadership.
         """
+        try:
+            if self.runtime is not None and await asyncio.to_thread(host.is_shutting_down):
+                plan = await in_thread(partial(read_plan, self.settings.vm.host_shutdown_seconds))
+                await HostShutdown(self.runtime, plan).run()
+        finally:
+            await self._close()
+
+    async def _close(self) -> None:
         self._node.not_ready_reason = STOPPING
         async with self._stop_last as stack:
             stack.push_async_callback(self._node.close)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from typing import Protocol
 
 from blixard.guard.decision import ProcessState, decide, guests_to_find, lease_holds
@@ -120,6 +121,19 @@ class Guard:
         processes = self._processes.find(listed)
         self._send(signal.SIGKILL, processes, listed)
         return not processes
+
+    def kill_frozen_guests(self) -> None:
+        """Kill the frozen guests, because the host is shutting down.
+
+        A frozen guest cannot shut down, and libvirt-guests would wait for it without a timeout.
+        """
+        with suppress(OSError):  # `check` reports the error.
+            # Search for the same guests as `check`. A search forgets the guests that it omits.
+            relevant = guests_to_find(self.instructions, self._clock()) | self.status.frozen
+            processes = self._processes.find(relevant)
+            frozen = self.status.frozen.intersection(process.uuid for process in processes)
+            self._send(signal.SIGKILL, processes, frozen)
+            self._report("shutdown", _describe("the host is shutting down: killing", frozen))
 
     def release_watchdog(self) -> None:
         """Let the watchdog stop after the guard's exit. Call this last. Raises OSError."""

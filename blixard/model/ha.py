@@ -17,6 +17,10 @@ VOTERS_MIN = 3
 """With fewer voters, the loss of one host is also the loss of the quorum."""
 SHUTDOWN_LEASES = 10
 """For how many lease durations armed guests may run after their host announces a shutdown."""
+HOST_SHUTDOWN_SECONDS_MAX = 1500
+"""The most time that guests can get to shut down: systemd cuts the power after 30 minutes."""
+POWER_CYCLE_LEVEL = 21
+"""The feature level that records the wait after an outage, and orders starts across nodes."""
 
 
 class HaMode(StrEnum):
@@ -68,6 +72,7 @@ class VmHa(Value, frozen=True):
 
     `failover_seconds` is the expected time from a failure of the host until the guest starts. If
     that time includes reading the whole replica or waiting for locks, `delay_reason` says why.
+    While the VM's host is missing, `wait_seconds` is the time that is left until the failover.
     """
 
     name: str = ""
@@ -81,13 +86,15 @@ class VmHa(Value, frozen=True):
     message: str = ""
     failover_seconds: int = 0
     delay_reason: str = ""
+    wait_seconds: int = 0
 
 
 class NodeHa(Value, frozen=True):
     """The public view of a node's lease and fencing.
 
     `lease` is None if the node has never had a lease. A node renews its lease only while it has
-    armed VMs. If the node cannot be fenced, `message` says why.
+    armed VMs. If the node cannot be fenced, `message` says why. `is_awaited` means that the host
+    gets extra time to return, after its shutdown or an outage of the cluster.
     """
 
     name: str = ""
@@ -97,6 +104,7 @@ class NodeHa(Value, frozen=True):
     watchdog_seconds: int = 0
     armed_vms: int = 0
     message: str = ""
+    is_awaited: bool = False
 
 
 class HostLoss(Value, frozen=True):

@@ -501,8 +501,8 @@ FIELDS: tuple[Field, ...] = (
         name="autostart_order",
         type=FieldType.INTEGER,
         help=(
-            "Start order after the host boots. VMs with a lower number start first, and VMs with "
-            "the same number start together."
+            "Start order after hosts boot. VMs with a lower number start first, also on other "
+            "hosts, and VMs with the same number start together."
         ),
         example="10",
         change=Change.LIVE,

@@ -31,6 +31,11 @@ class HaMetrics:
             "fail over.",
             registry=registry,
         )
+        self._wait_seconds = Gauge(
+            "blixard_cluster_ha_failover_wait_seconds",
+            "Longest time that a VM of a missing host still has to wait for its failover.",
+            registry=registry,
+        )
         self.armed = Gauge(
             "blixard_cluster_ha_armed",
             "0 while automatic failover is turned off in the whole cluster, otherwise 1.",
@@ -48,3 +53,5 @@ class HaMetrics:
         for state in HaState:
             self._vms.labels(state.value).set(states[state])
         self._critical_hosts.set(sum(not loss.survives for loss in losses) if states else 0)
+        waits = (vm.wait_seconds for loss in losses for vm in loss.vms)
+        self._wait_seconds.set(max(waits, default=0))

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from blixard.model import offsite as o
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
+from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
@@ -50,7 +51,7 @@ from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import coverage, imports, offsite, restores, schedules
 from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, bmcs, leases
+from blixard.state.ha import arming, bmcs, leases, waits
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -563,6 +564,10 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ha.ReleaseLease: CommandSpec(arming.release, "", level=c.HA_LEVEL),
     ha.BanRenewals: CommandSpec(leases.ban, "node/{0.node}", level=c.HA_LEVEL),
     ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}", level=c.HA_LEVEL),
+    ha.NoteOutageWait: CommandSpec(waits.note_outage, "", level=POWER_CYCLE_LEVEL),
+    ha.EndFailoverWait: CommandSpec(
+        waits.end, "cluster/ha", waits.end_audit_fields, level=POWER_CYCLE_LEVEL
+    ),
     ha.ExpireLease: CommandSpec(
         leases.expire, "node/{0.node}", leases.expire_audit_fields, level=c.HA_LEVEL
     ),

@@ -202,6 +202,7 @@ NODE_ONLY_METHODS = {
     "ClusterService/JoinCluster",
     "ClusterService/RenewCertificate",
     "MemberService/RenewLease",
+    "MemberService/GetPowerProgress",
     "NodeService/GetHardwareIds",
     "OperationService/AdmitMigration",
     "OperationService/CheckVmDisks",

@@ -157,6 +157,7 @@ WITHOUT_A_MODULE = {
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "ReadState "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
+        "GetPowerProgress "
         "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath "
         "CheckCephPool GetRecentUsage"
     ),

@@ -285,3 +285,13 @@ def test_new_guard_corrects_the_timeout_while_guests_are_guarded(
     host.restart_guard()
     host.guard.check()
     assert host.guard.status.timeout_seconds == 16
+
+
+def test_host_shutdown_kills_only_the_frozen_guests(host: Host, start_guest: StartGuest) -> None:
+    armed, plain = start_guest(), start_guest()
+    host.instruct(armed)
+    host.guard.kill_frozen_guests()
+    host.expire()
+    assert armed.is_stopped
+    host.guard.kill_frozen_guests()
+    assert (armed.process.wait(), plain.process.poll()) == (-signal.SIGKILL, None)

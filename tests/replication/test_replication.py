@@ -24,6 +24,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.volume import MIB, VolumeRecord
+from blixard.reconcile.host import guest_shutdown
 from blixard.reconcile.replication import plan as replication_plan
 from blixard.reconcile.replication import source_loop
 from blixard.replication import sending
@@ -247,6 +248,13 @@ async def test_stopping_daemon_sends_the_last_changes_and_resumes_its_chain(
     assert guest.sent[-1][0] < 1024
 
 
+async def shut_guests_down(guest: Guest, seconds: float = 300) -> None:
+    host = guest.hosts["n1"]
+    await host.vms.close()
+    deadline = asyncio.get_running_loop().time() + seconds
+    await guest_shutdown.GuestShutdown(host.ports, deadline, lambda _uuid: True).run()
+
+
 async def test_host_shutdown_replicates_what_the_guest_writes_while_shutting_down(
     guest: Guest,
 ) -> None:
@@ -257,24 +265,20 @@ async def test_host_shutdown_replicates_what_the_guest_writes_while_shutting_dow
         return False
 
     host.faults.ignores_power_button = write_and_shut_down
-    await host.vms.close()
-    await host.source_loop.shut_guests_down()
+    await shut_guests_down(guest)
     assert await host.domain_state(guest.uuid) is DomainState.STOPPED
-    await host.source_loop.close()
     assert await guest.promoted_disks() == guest.disks()
     assert guest.vm.state is VmState.RUNNING, "otherwise the VM would stay stopped after the reboot"
 
 
 async def test_guest_that_ignores_shutdown_delays_its_host_only_until_the_timeout(
-    guest: Guest, monkeypatch: pytest.MonkeyPatch
+    guest: Guest,
 ) -> None:
-    monkeypatch.setattr(source_loop, "GUEST_SHUTDOWN_SECONDS", 0.05)
     host = guest.hosts["n1"]
     host.faults.ignores_power_button = lambda _uuid: True
     guest.write(MIB, b"so far")
-    await host.vms.close()
-    await host.source_loop.shut_guests_down()
-    assert await host.domain_state(guest.uuid) is DomainState.RUNNING
+    await shut_guests_down(guest, seconds=0.05)
+    assert await host.domain_state(guest.uuid) is DomainState.STOPPED
     assert await guest.promoted_disks() == guest.disks()
 
 
@@ -284,7 +288,7 @@ async def test_failed_shutdown_of_one_guest_does_not_block_the_others(
 ) -> None:
     host = guest.hosts["n1"]
     await guest.hosts.vm("second", disk_mib=64, protect=guest.vm.spec.protect)
-    await guest.until(lambda: len(host.source_loop.guests_to_shut_down()) == 2)
+    monkeypatch.setattr(guest_shutdown, "ACPI_REPEAT_SECONDS", 0.01)
     shutdown, pressed, other = host.backend.shutdown, [], asyncio.Event()
 
     async def first_fails(uuid: str) -> None:
@@ -297,12 +301,9 @@ async def test_failed_shutdown_of_one_guest_does_not_block_the_others(
         raise BlixardError(Code.INTERNAL, "QEMU does not answer")
 
     monkeypatch.setattr(host.backend, "shutdown", first_fails)
-    await host.vms.close()
-    await host.source_loop.shut_guests_down()
-    assert [await host.domain_state(uuid) for uuid in pressed] == [
-        DomainState.RUNNING,
-        DomainState.STOPPED,
-    ]
+    await shut_guests_down(guest)
+    assert pressed[0] == pressed[-1] != pressed[1]
+    assert {await host.domain_state(uuid) for uuid in pressed} == {DomainState.STOPPED}
 
 
 @pytest.mark.parametrize("loses_chain", [False, True])

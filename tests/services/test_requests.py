@@ -490,7 +490,12 @@ def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
     # JoinCluster needs an enrolment token: see tests/daemon/joining/test_join.py.
     # CreateSignInLink needs the caller's token: see tests/daemon/access/test_sign_in.py.
-    others = {"ClusterService/JoinCluster", "SessionService/CreateSignInLink"}
+    # EndFailoverWait needs a missing host: see tests/daemon/ha/test_power_cycle.py.
+    others = {
+        "ClusterService/JoinCluster",
+        "ClusterService/EndFailoverWait",
+        "SessionService/CreateSignInLink",
+    }
     assert replicated == set(REQUESTS) | others
 
 

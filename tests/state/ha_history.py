@@ -184,8 +184,18 @@ def _arming(log: Log) -> None:
     log.accept(replace(arm, turn=1), "h1")
     log.accept(ha.DisarmVms(uuids=("unarmed",)), "h1")
     log.accept(ha.ReleaseLease(host_shuts_down=True), "h1")
+    _waits(log)
     log.refuse(replace(_renewal(log), turn=2), "h1")
     log.accept(replace(_renewal(log, watchdog_ms=1000), lease_ms=1000), "h1")
+
+
+def _waits(log: Log) -> None:
+    renewal = log.state.leases["h1"].renewal
+    note = ha.NoteOutageWait("h1", renewal, waited_ms=10_000, wait_ms=600_000, measurement=7)
+    log.refuse(replace(note, renewal=renewal - 1))
+    log.accept(note)
+    log.refuse(ha.EndFailoverWait(renewals={"h1": renewal - 1}))
+    log.accept(ha.EndFailoverWait(renewals={"h1": renewal}))
 
 
 def _reservation_and_crash(log: Log) -> None:

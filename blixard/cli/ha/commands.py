@@ -94,3 +94,24 @@ async def disarm(session: Session, wait: Wait = True) -> None:
         await asyncio.sleep(_POLL_SECONDS)
         current = await session.client.ha_status()
     session.show_result(replace(current, changed=reply.changed), message)
+
+
+@command("cluster ha end-wait")
+async def end_wait(
+    session: Session,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show the failovers, and change nothing.")
+    ] = False,
+) -> None:
+    """Stop waiting for missing hosts, and fail their VMs over.
+
+    After its shutdown or an outage of the whole cluster, a host gets extra time to return. Use this
+    command if the host will not return. A replicated VM loses the writes that its replica lacks.
+    The failover still waits until the host is fenced.
+
+    Examples:
+        blixard cluster ha end-wait --dry-run
+        blixard cluster ha end-wait
+    """
+    reply = await session.client.end_failover_wait(dry_run=dry_run)
+    session.show_result(reply, views.describe_ended_wait(reply, dry_run=dry_run))

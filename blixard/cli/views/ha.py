@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.cli.base.tables import pairs, table
-from blixard.model.ha import HaMode, HostLoss, NodeHa, VmHa
+from blixard.model.ha import HaMode, HaState, HostLoss, NodeHa, VmHa
 from blixard.model.requests import HaPlanReply, HaStatusReply
 from blixard.model.syntax.durations import roughly
 from blixard.model.vm import Vm
@@ -58,6 +58,21 @@ def format_plan(reply: HaPlanReply) -> str:
     vms = table(("WITHOUT", "VM", "FAILS OVER TO", "LOSES", "TAKES", "NOTE"), rows) if rows else ""
     verdicts = pairs((f"without {loss.node}:", _verdict(loss)) for loss in reply.losses)
     return f"{vms}\n{verdicts}" if vms else verdicts
+
+
+def describe_ended_wait(reply: HaStatusReply, *, dry_run: bool) -> str:
+    """Say where and when each VM of a missing host fails over."""
+    if not reply.changed:
+        return "the cluster is not waiting for any host"
+    failovers = (
+        f"{vm.name} to {vm.target} "
+        + (f"in {roughly(vm.wait_seconds)}" if vm.wait_seconds else "now")
+        for vm in reply.vms
+        if vm.state is HaState.FAILING_OVER and vm.target
+    )
+    return f"{'would end' if dry_run else 'ended'} the wait. Failovers: " + (
+        ", ".join(failovers) or "none is possible, see 'blixard cluster ha status'"
+    )
 
 
 def _verdict(loss: HostLoss) -> str:

@@ -29,3 +29,11 @@ class HaCalls(Calls):
         """
         request = r.SetHaArmedRequest(disarm=not armed, dry_run=dry_run)
         return await self._unary(request, r.HaStatusReply)
+
+    async def end_failover_wait(self, *, dry_run: bool = False) -> r.HaStatusReply:
+        """Stop waiting for the hosts that are missing since their shutdown or a cluster outage.
+
+        Their VMs fail over as soon as the hosts are fenced. A replicated VM then loses the writes
+        that its replica lacks.
+        """
+        return await self._unary(r.EndFailoverWaitRequest(dry_run=dry_run), r.HaStatusReply)

@@ -92,7 +92,10 @@ class LeaderLoops:
             read_index=ports.read_index,
             propose=ports.propose,
             age_ms=batch_ports.age_ms,
-            timings=timings_for_lease(settings.ha.lease_seconds * 1000),
+            timings=timings_for_lease(
+                settings.ha.lease_seconds * 1000,
+                cold_start_wait_ms=settings.ha.cold_start_wait_seconds * 1000,
+            ),
             ask_bmc=partial(ask_bmc, bmc_ports),
         )
         self.members = MemberLoop(ports, on_failure=on_failure)

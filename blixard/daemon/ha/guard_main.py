@@ -17,6 +17,7 @@ import logging
 import os
 import signal
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -33,6 +34,9 @@ _log = logging.getLogger(__name__)
 STOP_SECONDS = 10.0
 """How long a stopping guard waits for blixardd to disarm the VMs, or for killed VMs to exit."""
 
+SHUTDOWN_CHECK_SECONDS = 2.0
+"""How often the guard asks systemd whether the host is shutting down, while guests are frozen."""
+
 _STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT}
 _MCL_CURRENT = 1
 _MCL_ONFAULT = 4
@@ -43,6 +47,24 @@ class _JournalFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         return f"<{4 if record.levelno >= logging.WARNING else 6}>{super().format(record)}"
+
+
+class _ShutdownWatch(threading.Thread):
+    """Notices a shutdown of the host while guests are frozen.
+
+    systemd stops the guard only after the guests, and blixardd may be down, so the guard has to
+    ask. That happens in a thread, because a slow answer must not keep the watchdog from being fed.
+    """
+
+    def __init__(self, guard: Guard) -> None:
+        super().__init__(daemon=True)
+        self._guard = guard
+        self.is_shutting_down = False
+
+    def run(self) -> None:
+        while True:
+            self.is_shutting_down = bool(self._guard.status.frozen) and host.is_shutting_down()
+            time.sleep(SHUTDOWN_CHECK_SECONDS)
 
 
 def build_parser() -> argparse.ArgumentParser:
@@ -77,9 +99,13 @@ def main() -> None:
     )
     guard.check()
     _lock_memory()
+    shutdown_watch = _ShutdownWatch(guard)
+    shutdown_watch.start()
     notify(READY)
     while signal.sigtimedwait(_STOP_SIGNALS, CHECK_SECONDS) is None:
         guard.check()
+        if shutdown_watch.is_shutting_down:
+            guard.kill_frozen_guests()
     notify("STOPPING=1")
     if _prepare_exit(guard):
         guard.release_watchdog()
@@ -104,7 +130,7 @@ def _prepare_exit(guard: Guard) -> bool:
     while True:
         guard.check()
         # During a host shutdown blixardd does not disarm the VMs, so kill those that still run.
-        # libvirt has already given them time to shut down cleanly.
+        # They have already had their time to shut down cleanly.
         if _is_idle(guard) or (is_shutdown and guard.kill_guests()):
             return True
         can_disarm = lease_holds(guard.instructions, boottime())

@@ -7,7 +7,6 @@ expires.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -56,23 +55,6 @@ def make_lease_loop(
     loop = LeaseLoop(ports, GuardLink(files, boottime), on_failure=node.on_failure)
     _bind_gauges(node.metrics.lease, loop)
     return loop
-
-
-async def release_lease_early(loop: LeaseLoop) -> None:
-    """Stop the loop as the first step of stopping the daemon, unless the host is shutting down.
-
-    Stopping the loop releases the lease, so that the daemon's absence causes no freeze and no
-    failover. The release needs a quorum, which is soon lost if all daemons are stopped together. A
-    host that shuts down keeps its lease until its VMs have shut down and their last disk writes
-    have been replicated.
-    """
-    if loop.has_armed_guests and not await asyncio.to_thread(host.is_shutting_down):
-        await close_lease_loop(loop)
-
-
-async def close_lease_loop(loop: LeaseLoop) -> None:
-    """Stop the loop. Call this before the consensus engine stops."""
-    await loop.close(is_host_shutting_down=partial(asyncio.to_thread, host.is_shutting_down))
 
 
 async def _renew_through(peers: PeerPorts, member: str, renewal: RenewLease) -> None:

@@ -21,12 +21,14 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.full_disk_loop import FullDiskLoop
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.pool_loop import PoolLoop
+from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.host.security_group_loop import SecurityGroupLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.host.stray_loop import StrayLoop
@@ -66,6 +68,7 @@ class VmLoops:
         image_replicas: ImageReplicas,
         secrets: SecretBox,
         fencing: Fencing,
+        power_progress: ProgressExchange,
     ) -> None:
         settings, data_dir, on_failure = node.settings, node.data_dir, node.on_failure
         layout, limits = Layout(data_dir), settings.migration
@@ -94,7 +97,7 @@ class VmLoops:
             always_verify=settings.vm.verify_before_failover,
             scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
         )
-        ports = ReconcilePorts(
+        self.ports = ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
             watch=node.consensus.watch,
@@ -153,6 +156,9 @@ class VmLoops:
             ports,
             boot_id=host.boot_id(),
             record_path=data_dir / "boot.json",
+            cluster_order=ClusterStartOrder(
+                ports, power_progress, settings.vm.start_order_wait_seconds
+            ),
             start_reconciling=self._start_reconciling,
             wake_vm=self._vms.wake,
             on_failure=on_failure,
@@ -246,13 +252,22 @@ class VmLoops:
         self._strays.start()
         self._replication_source.start()
 
+    async def stop_reconciling(self) -> None:
+        """Stop the loops that start, resume or report guests. Replication and streaming go on."""
+        loops = (
+            self._autostart,
+            self._vms,
+            self._migrations,
+            self._crash_restarts,
+            self._full_disks,
+        )
+        await asyncio.gather(*(loop.close() for loop in loops))
+
     async def close(self) -> None:
         """Stop each loop after its current step, even if stopping another loop fails.
 
-        If only the daemon stops, no guest is shut down. However, a streaming guest, which reads its
-        base image from the daemon over NBD, pauses at its next read from the image. If the host is
-        shutting down, this method shuts down the streaming guests and the guests with replicated
-        disks.
+        No guest is shut down. However, a streaming guest, which reads its base image from the
+        daemon over NBD, pauses at its next read from the image.
         """
         async with AsyncExitStack() as stack:
             vm_loops = (
@@ -279,12 +294,6 @@ class VmLoops:
                 self._replication_source,
             ):
                 stack.push_async_callback(loop.close)
-            has_guests = bool(self._replication_source.guests_to_shut_down())
-            if has_guests and await asyncio.to_thread(host.is_shutting_down):
-                # Stop the reconcile loop first. Otherwise it would report the guests as shut down,
-                # and they would stay off after the host's reboot.
-                await self._vms.close()
-                await self._replication_source.shut_guests_down()
 
 
 def _permit_files(node: Node) -> PermitFiles:

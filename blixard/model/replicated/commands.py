@@ -926,6 +926,8 @@ Body = (
     | ha.LiftBan
     | ha.ExpireLease
     | ha.SetHaArmed
+    | ha.NoteOutageWait
+    | ha.EndFailoverWait
     | crashes.RestartCrashedVm
     | bmc.PutBmc
     | bmc.DropBmc

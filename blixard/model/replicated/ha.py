@@ -15,6 +15,20 @@ from blixard.model.base import Value
 from blixard.model.ha import FencedBy, LeaseState
 
 
+class OutageWait(Value, frozen=True):
+    """The leader's wait for a node that has not returned since an outage of the cluster.
+
+    :param since_ms: when the wait began, on the wall clock. Only views use this time.
+    :param wait_ms: the leader's ``ha.cold_start_wait_seconds``.
+    :param measurement: identifies the leader's measurement of the wait. Another leader, or another
+        outage, has another measurement.
+    """
+
+    since_ms: int
+    wait_ms: int
+    measurement: int
+
+
 class LeaseRecord(Value, frozen=True):
     """A node's lease, and the node's ability to fence itself.
 
@@ -29,6 +43,8 @@ class LeaseRecord(Value, frozen=True):
     :param turn: counts the node's `DisarmVms` and `ReleaseLease` commands, so that a delayed
         `ArmVms` can be refused.
     :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
+    :param outage: set while the node has not returned since an outage of the cluster.
+    :param wait_ended: whether an operator has ended the wait for the missing host.
     """
 
     node: str
@@ -40,6 +56,8 @@ class LeaseRecord(Value, frozen=True):
     watchdog_ms: int = 0
     turn: int = 0
     fenced_by: FencedBy = FencedBy.LEASE
+    outage: OutageWait | UnsetType = UNSET
+    wait_ended: bool | UnsetType = UNSET
 
     @property
     def fences_itself(self) -> bool:
@@ -134,6 +152,28 @@ class ExpireLease(Value, frozen=True, tag="expire_lease"):
     node: str
     renewal: int
     fenced_by: FencedBy = FencedBy.LEASE
+
+
+class NoteOutageWait(Value, frozen=True, tag="note_outage_wait"):
+    """Records an `OutageWait` that began `waited_ms` ago, so that every node can show it.
+
+    The command is refused if the node's newest renewal is not `renewal`.
+    """
+
+    node: str
+    renewal: int
+    waited_ms: int
+    wait_ms: int
+    measurement: int
+
+
+class EndFailoverWait(Value, frozen=True, tag="end_failover_wait"):
+    """Ends the extra time that missing hosts get to return. Fencing takes as long as before.
+
+    `renewals` has the newest renewal of each node. The command is refused if a node has returned.
+    """
+
+    renewals: dict[str, int]
 
 
 class SetHaArmed(Value, frozen=True, tag="set_ha_armed"):

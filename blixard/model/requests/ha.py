@@ -17,6 +17,12 @@ class SetHaArmedRequest(Value, frozen=True):
     dry_run: bool = False
 
 
+class EndFailoverWaitRequest(Value, frozen=True):
+    """Stops waiting for the hosts that are missing since their shutdown or a cluster outage."""
+
+    dry_run: bool = False
+
+
 class HaStatusReply(Value, frozen=True):
     """`message` says why no VM in the cluster can fail over automatically; '' if VMs can."""
 

@@ -187,6 +187,24 @@ class LocateMemberReply(Value, frozen=True):
     error: str = ""
 
 
+class GetPowerProgressRequest(Value, frozen=True):
+    """Asks a node how far it has started its guests after a boot, or stopped them."""
+
+
+class PowerProgress(Value, frozen=True):
+    """A node's place in the start order. The tuples hold values of `autostart_order`.
+
+    :param knows_starts: false until the node has decided which VMs start after its boot.
+    :param starting_orders: of the VMs that have yet to start, or whose delay has not passed.
+    :param stopping_orders: of the guests that still run, if the host is shutting down.
+    """
+
+    knows_starts: bool = False
+    starting_orders: tuple[int, ...] = ()
+    is_shutting_down: bool = False
+    stopping_orders: tuple[int, ...] = ()
+
+
 class RenewLeaseRequest(Value, frozen=True):
     """Asks a member to propose the command `RenewLease`, which renews the calling node's lease."""
 

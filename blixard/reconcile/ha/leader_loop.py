@@ -21,12 +21,13 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import Body, ResolveOperation
-from blixard.model.replicated.ha import ExpireLease, LiftBan
+from blixard.model.replicated.ha import ExpireLease, LiftBan, NoteOutageWait
 from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries, plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, observe
@@ -50,6 +51,7 @@ BMC_PAUSE_SECONDS = 3.0
 _EVENTS: dict[type, str] = {
     ExpireLease: "lease expired",
     LiftBan: "power fencing has ended, the node may renew its lease again",
+    NoteOutageWait: "a node is missing after an outage of the cluster, and gets time to return",
     BeginHandover: "a VM is down on its node, which must end the guest for a failover",
     CancelHandover: "a VM stays on its node, because its failover is no longer possible or needed",
     RecoverVm: "VM failed over",
@@ -131,6 +133,8 @@ class HaLeaderLoop:
         for expiry in plan_expiries(state, watch, ports.timings):
             if (key := f"lease of {expiry.node}") not in self._jobs:
                 self._start(key, self._propose_all([expiry]))
+        if "waits" not in self._jobs and (notes := plan_outage_notes(state, watch, ports.timings)):
+            self._start("waits", self._propose_all([*notes]))
         if ports.ask_bmc is not None:
             for query in plan_bmc_queries(state, watch, ports.timings):
                 if (key := f"BMC of {query.node}") not in self._jobs:

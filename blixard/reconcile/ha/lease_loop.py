@@ -84,6 +84,7 @@ class LeaseLoop:
         # has caught up with the log.
         self._is_caught_up = False
         self._is_closed = False
+        self._is_host_shutting_down = False
         self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
         self._killed: dict[str, bool] = {}
         self._on_frozen: Callable[[frozenset[str]], None] = lambda uuids: None
@@ -107,13 +108,27 @@ class LeaseLoop:
         is_armed = any(vm.is_armed for vm in self._vms.vms.values())
         return is_armed or bool(self.guard.instructions.guarded)
 
-    async def close(
-        self, *, is_host_shutting_down: Callable[[], Coroutine[Any, Any, bool]]
-    ) -> None:
+    def announce_shutdown(self) -> None:
+        """Announce the host's shutdown from now on, instead of renewing the lease.
+
+        The VMs stay armed. Each committed announcement extends the lease to `SHUTDOWN_LEASES`
+        durations, so that the guests can finish even if the quorum goes away meanwhile.
+        """
+        self._is_host_shutting_down = True
+        self._last_renewal = (-math.inf, None)
+        self._wakeup.set()
+
+    def guests_at_risk(self) -> frozenset[str]:
+        """Return the guests on the guard's list if a renewal of the lease is overdue."""
+        instructions, ports = self.guard.instructions, self._ports
+        overdue_at = instructions.deadline - ports.lease_seconds + 1.5 * ports.renewal_seconds
+        return instructions.guarded if self.guard.clock() > overdue_at else frozenset()
+
+    async def close(self) -> None:
         """Stop the loop, and release the lease so that the stop causes no freeze and no failover.
 
         Without quorum the guests stay armed, and the guard freezes them when the lease ends. A
-        second call does nothing.
+        second call does nothing. After `announce_shutdown`, the lease is not released.
         """
         if self._is_closed:
             return
@@ -122,25 +137,16 @@ class LeaseLoop:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        if not self.has_armed_guests:
+        if self._is_host_shutting_down or not self.has_armed_guests:
             return
-        shuts_down, sent_at = await is_host_shutting_down(), self.guard.clock()
         try:
             async with asyncio.timeout(WAIT_SECONDS):
-                release = ReleaseLease(host_shuts_down=shuts_down)
-                while not await self._commit(release):  # noqa: ASYNC110 - a retry, not a poll
+                while not await self._commit(ReleaseLease()):  # noqa: ASYNC110 - a retry, not a poll
                     await asyncio.sleep(RETRY_SECONDS)
         except TimeoutError:
             _log.error("failed to release the lease: the guard will freeze the armed guests")
             return
-        instructions = self._with_lost_guests()
-        if shuts_down:
-            # Extend the deadline, because libvirt shuts the remaining guests down next, and that
-            # can take longer than one lease duration.
-            deadline = sent_at + SHUTDOWN_LEASES * self._ports.lease_seconds
-            self._instruct(instructions._replace(deadline=deadline))
-        else:
-            self._instruct(instructions._replace(guarded=frozenset(), watchdog=None))
+        self._instruct(self._with_lost_guests()._replace(guarded=frozenset(), watchdog=None))
 
     # The methods of the `Fencing` protocol.
 
@@ -253,7 +259,8 @@ class LeaseLoop:
         if self._is_caught_up:
             self._update_instructions()
             self._confirm_handovers()
-            if self._arming_task is None or self._arming_task.done():
+            is_idle = self._arming_task is None or self._arming_task.done()
+            if is_idle and not self._is_host_shutting_down:
                 self._start_arming(self._plan())
         self._renew_if_due()
         if (frozen := self.guard.frozen_guests()) != self.frozen:
@@ -410,6 +417,11 @@ class LeaseLoop:
         if is_stuck and ports.has_only_own_guests():
             return
         lease, ability = state.leases.get(ports.node), self._ability()
+        if self._is_host_shutting_down:
+            if lease is not None and now - self._last_renewal[0] >= ports.renewal_seconds / 2:
+                self._last_renewal = (now, None)
+                self._spawn(self._announce(now + SHUTDOWN_LEASES * ports.lease_seconds))
+            return
         # A handover needs the lease even for a VM without high availability. Without a lease, the
         # guard would let the watchdog reset the host if the guest is slow to exit.
         if not (self._needs_lease() or self._handovers.vms):
@@ -439,6 +451,13 @@ class LeaseLoop:
             turn=lease.turn if lease is not None else 0,
         )
         self._spawn(self._renew(renewal, deadline))
+
+    async def _announce(self, deadline: float) -> None:
+        """Announce the shutdown, and extend the lease until `deadline` if that is committed."""
+        if await self._commit(ReleaseLease(host_shuts_down=True)):
+            instructions = self._with_lost_guests()
+            self._instruct(instructions._replace(deadline=max(instructions.deadline, deadline)))
+            self._wakeup.set()
 
     async def _renew(self, renewal: RenewLease, deadline: float) -> None:
         """Send the renewal, and extend the lease until `deadline` if the renewal is committed."""

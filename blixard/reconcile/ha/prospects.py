@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import math
 
+from msgspec.structs import replace
+
 from blixard.model.base import Value
-from blixard.scheduler.ha.coverage import host_loss_blocker
+from blixard.scheduler.ha.coverage import host_loss_blocker, shut_down_nodes
 from blixard.scheduler.ha.failover import assign
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
@@ -17,6 +19,12 @@ from blixard.state.pools import ceph_clients
 
 REARM_LEASES = 0.5
 """For how many lease durations a disarmed VM must have had a target before it is armed again."""
+JOINT_SHUTDOWN_LEASES = 0.5
+"""For how many lease durations VMs stay armed after another host has announced its shutdown.
+
+This host may be about to shut down too. A VM that was disarmed just before would not fail over if
+its host did not return.
+"""
 SECONDS_PER_VM = 0.05
 """The pause between two simulations for each further VM, which limits their processor time."""
 
@@ -27,11 +35,13 @@ class Prospects(Value, frozen=True):
     :param viable: the UUIDs of the VMs that may be armed.
     :param held_until: when each VM that has lost its target may be armed again, at the earliest.
     :param valid_until: when the next simulation is due.
+    :param shut_down: the nodes whose shutdown does not postpone the next simulation (again).
     """
 
     viable: frozenset[str] = frozenset()
     held_until: dict[str, float] = {}
     valid_until: float = -math.inf
+    shut_down: frozenset[str] = frozenset()
 
 
 def assess(
@@ -52,6 +62,10 @@ def assess(
     """
     if now < last.valid_until:
         return last
+    shut_down = shut_down_nodes(state)
+    if last.viable and shut_down - last.shut_down:
+        valid_until = now + JOINT_SHUTDOWN_LEASES * lease_seconds
+        return replace(last, valid_until=valid_until, shut_down=frozenset(state.leases))
     assignments = assign(
         state, node, failed_at_ms=now_ms, age_ms=state.age_ms, timings=HaTimings(), if_armed=True
     )
@@ -70,4 +84,9 @@ def assess(
         else:
             viable.add(uuid)
     valid_until = now + SECONDS_PER_VM * (len(assignments) - 1)
-    return Prospects(viable=frozenset(viable), held_until=held_until, valid_until=valid_until)
+    return Prospects(
+        viable=frozenset(viable),
+        held_until=held_until,
+        valid_until=valid_until,
+        shut_down=shut_down,
+    )

@@ -8,6 +8,7 @@ A VM's power generation is a counter that increases with each power request.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
@@ -16,6 +17,7 @@ from msgspec import UNSET
 from blixard.model.base import Value
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
+from blixard.state.cluster import ClusterState
 
 START_TIMEOUT_SECONDS = 60.0
 """How long a VM that neither starts nor fails can delay the VMs after it in the order."""
@@ -114,7 +116,7 @@ def plan_next_starts(
 
     Those VMs are returned only after the earlier VMs are running and their delays have passed.
 
-    :param vms: all VMs of the host.
+    :param vms: all VMs of the host, and any others that must start before the host's later VMs.
     :param since: the time at which each VM was first seen starting or running, keyed by (UUID, is
         running). Updated in place.
     """
@@ -130,6 +132,34 @@ def plan_next_starts(
     if wait > 0:
         return NextStarts(wait_seconds=wait)
     return NextStarts(tuple(vm for vm in waiting if vm.spec.autostart_order == order))
+
+
+def starting_orders(
+    boot: BootRecord, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
+) -> dict[int, float]:
+    """Return the orders that still delay later VMs, each with the seconds that are left.
+
+    The time is infinite while a VM waits for its own turn. See `plan_next_starts`.
+    """
+    orders: dict[int, float] = {}
+    for vm in vms:
+        if vm.uuid in boot.due:
+            seconds = math.inf if has_new_power_request(boot, vm) else 0.0
+        else:
+            seconds = _remaining_delay(vm, since, now)
+        if seconds > orders.get(vm.spec.autostart_order, 0.0):
+            orders[vm.spec.autostart_order] = seconds
+    return orders
+
+
+def earlier_remote_vms(state: ClusterState, node: str, order: int) -> list[VmRecord]:
+    """Return the VMs with a lower order that other nodes start after a boot, or have started."""
+    return [
+        vm
+        for vm in state.vms.values()
+        if vm.spec.autostart_order < order and vm.node != node and vm.node not in state.cordons
+        if _should_autostart(vm, {})
+    ]
 
 
 def _remaining_delay(vm: VmRecord, since: dict[tuple[str, bool], float], now: float) -> float:

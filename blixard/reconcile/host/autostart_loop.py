@@ -15,6 +15,7 @@ only after the node is uncordoned.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -32,12 +33,16 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.host.autostart import (
     BootRecord,
+    NextStarts,
     current_boot_record,
     has_new_power_request,
     plan_next_starts,
     prune_finished,
+    starting_orders,
     without_vms,
 )
+from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
+from blixard.reconcile.host.power_progress import POLL_SECONDS
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.placement.cordons import cordon_message
 
@@ -47,10 +52,11 @@ RETRY_SECONDS = 1.0
 
 
 class AutostartLoop:
-    """Runs until no VM is due (waiting for its autostart), or until closed.
+    """Runs until no VM is due (waiting for its autostart) or delays other VMs, or until closed.
 
     :param boot_id: the kernel's boot ID.
     :param record_path: the file that records the boot and the VMs that are due.
+    :param cluster_order: coordinates the order with the other nodes.
     :param start_reconciling: starts the reconciliation of the node's VMs.
     :param wake_vm: wakes the worker of the VM with the given UUID.
     :param on_failure: called if the loop itself crashes.
@@ -62,6 +68,7 @@ class AutostartLoop:
         *,
         boot_id: str,
         record_path: Path,
+        cluster_order: ClusterStartOrder,
         start_reconciling: Callable[[], None],
         wake_vm: Callable[[str], None],
         on_failure: Callable[[BaseException], None],
@@ -69,6 +76,8 @@ class AutostartLoop:
         self._ports = ports
         self._boot_id = boot_id
         self._record_path = record_path
+        self._cluster_order = cluster_order
+        self._starting_orders: dict[int, float] = {}
         self._start_reconciling = start_reconciling
         self._wake_vm = wake_vm
         self._on_failure = on_failure
@@ -93,15 +102,16 @@ class AutostartLoop:
         await self._save_record(boot, stored)
         changes = await self._watch_changes()
         # Propose the starts before any worker reports the VMs as off.
-        boot, wait = await self._advance(boot)
+        boot, wait = await self._advance(boot) if boot.due else (boot, None)
         self._start_reconciling()
-        while boot.due:
+        while boot.due or self._starting_orders:
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait):
                     if await anext(changes, None) is None:
                         return  # The node is stopping.
             changes = await self._watch_changes()
             boot, wait = await self._advance(boot)
+        self._cluster_order.publish(())
 
     async def _watch_changes(self) -> AsyncIterator[int]:
         """Subscribe to future changes. To miss no change, call this before reading the state."""
@@ -146,13 +156,23 @@ class AutostartLoop:
             _log.warning("failed to autostart VMs, retrying", error=str(error))
             self._hold_back_due_vms(boot)  # Some starts may already be committed.
             return boot, RETRY_SECONDS
-        next_starts = plan_next_starts(
-            remaining, self._vms(remaining.due).values(), self._first_seen, self._now()
-        )
+        next_starts = await self._plan(remaining)
         remaining = without_vms(remaining, {vm.uuid for vm in next_starts.vms})
         await self._save_record(remaining, boot)
         self._hold_back_due_vms(remaining)
         return remaining, 0.0 if next_starts.vms else next_starts.wait_seconds
+
+    async def _plan(self, boot: BootRecord) -> NextStarts:
+        """Publish this node's progress, and return the VMs whose turn has come in the cluster."""
+        cluster, vms, now = self._cluster_order, self._vms(boot.due).values(), self._now()
+        self._starting_orders = starting_orders(boot, vms, self._first_seen, now)
+        cluster.publish(self._starting_orders)
+        ready = plan_next_starts(boot, (*vms, *cluster.failed_over_vms()), self._first_seen, now)
+        if ready.vms:
+            must_wait = await cluster.must_wait(ready.vms[0].spec.autostart_order)
+            return NextStarts(wait_seconds=POLL_SECONDS) if must_wait else ready
+        wait = min([ready.wait_seconds or math.inf, *self._starting_orders.values()])
+        return NextStarts(wait_seconds=None if wait == math.inf else wait)
 
     async def _propose_starts(self, boot: BootRecord) -> BootRecord:
         """Propose a start for each due VM that has had no power change and is not migrating.

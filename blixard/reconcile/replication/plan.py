@@ -45,18 +45,6 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
     )
 
 
-def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether the daemon stops the guest before a host shutdown.
-
-    Two kinds of guests need the daemon while they shut down. For a replicated guest, the daemon
-    sends the last writes to the replicas. For a guest whose base image is still being fetched, the
-    daemon serves that image over NBD.
-    """
-    has_replica = any(replica.is_whole for replica in vm.kept_standbys)
-    needs_daemon = has_replica or vm.report.streaming is True
-    return needs_daemon and not vm.rest and not is_replication_paused(state, vm)
-
-
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
     """Return whether a stopped VM's replica needs no update until the VM changes or starts.
 

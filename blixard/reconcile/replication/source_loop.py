@@ -4,37 +4,28 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from operator import is_not
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.backend import DomainState
-from blixard.model.errors import BlixardError
 from blixard.model.standby import StandbyRecord
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.replication.plan import (
     FAILOVER_START_SECONDS,
     is_starting_after_failover,
-    should_stop_before_host,
 )
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.replicator import Replicator
 from blixard.reconcile.replication.verification_loop import VerificationLoop
 from blixard.reconcile.vm.disk_checks import check_suspects
-from blixard.reconcile.vm.plan import is_off
 
 _log = structlog.get_logger(__name__)
 
 LAST_CHANGES_SECONDS = 20.0
 """How long to wait for the last changes to be replicated when a guest or the daemon stops."""
-GUEST_SHUTDOWN_SECONDS = 30.0
-"""How long the daemon waits for guests to shut down during a shutdown of the host.
-
-The value must leave time to send the last changes, because systemd kills blixardd after 90 s.
-"""
 RESYNC_SECONDS = 60.0
 """How often replica nodes are chosen again, to replace a node that has long been unreachable."""
 UPDATE_CONCURRENCY = 4
@@ -78,38 +69,6 @@ class ReplicationSourceLoop:
                     return
             _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
-    def guests_to_shut_down(self) -> set[str]:
-        """Return the UUIDs of the guests that the daemon stops before the host shuts down."""
-        state = self._ports.vms.state()
-        return {
-            vm.uuid
-            for vm in state.vms_on(self._ports.vms.node)
-            if should_stop_before_host(state, vm)
-        }
-
-    async def shut_guests_down(self) -> None:
-        """Shut down the guests that still need the daemon; see `should_stop_before_host`.
-
-        A later call of `close` replicates their last writes. This method consumes the hypervisor's
-        event stream, so stop all other consumers of that stream first.
-        """
-        # Send the pending changes first. The replica nodes may be shutting down too, and may be
-        # gone by the time the guests are off.
-        await self._send_all_last_changes()
-        wakeups = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
-        event_task = spawn(
-            self._wake_on_events(wakeups), name="protect", on_failure=self._on_failure
-        )
-        try:
-            # Shut the guests down concurrently, so that the last writes of the other guests are
-            # still sent if one guest hangs or fails.
-            await asyncio.gather(
-                *(self._shut_down(uuid, wakeup) for uuid, wakeup in wakeups.items())
-            )
-        finally:
-            event_task.cancel()
-            await asyncio.gather(event_task, return_exceptions=True)
-
     async def close(self) -> None:
         """Send the last changes, because the host may be shutting down, and stop the loop."""
         try:
@@ -123,37 +82,6 @@ class ReplicationSourceLoop:
 
     async def _send_all_last_changes(self) -> None:
         await asyncio.gather(*map(self.send_last_changes, list(self._replicators)))
-
-    async def _wake_on_events(self, wakeups: Mapping[str, asyncio.Event]) -> None:
-        with suppress(BlixardError):  # Without events, each guest gets its full timeout.
-            async for _ in self._ports.vms.backend.events():
-                for wakeup in wakeups.values():
-                    wakeup.set()
-
-    async def _shut_down(self, uuid: str, wakeup: asyncio.Event) -> None:
-        backend = self._ports.vms.backend
-        try:
-            async with asyncio.timeout(GUEST_SHUTDOWN_SECONDS):
-                observed = await backend.observe(uuid)
-                # Shut down only a running guest. A paused guest writes nothing, and cannot react to
-                # the power button.
-                if observed is None or observed.state is not DomainState.RUNNING:
-                    return
-                await backend.shutdown(uuid)
-                while await self._is_guest_on(uuid):
-                    await wakeup.wait()
-                    wakeup.clear()
-        except (TimeoutError, BlixardError) as error:
-            _log.warning(
-                "guest did not shut down, so its further writes are not replicated",
-                uuid=uuid,
-                error=str(error)
-                or f"the guest is still running after {GUEST_SHUTDOWN_SECONDS:g} s",
-            )
-
-    async def _is_guest_on(self, uuid: str) -> bool:
-        observed = await self._ports.vms.backend.observe(uuid)
-        return observed is not None and not is_off(observed)
 
     @asynccontextmanager
     async def _slot_for(self, replica: StandbyRecord) -> AsyncIterator[None]:

@@ -15,11 +15,17 @@ from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.failover import as_replicas
 
 
+def shut_down_nodes(state: ClusterState) -> frozenset[str]:
+    """Return the nodes that have announced the shutdown of their host, and have not returned."""
+    leases = state.leases.values()
+    return frozenset(lease.node for lease in leases if lease.state is LeaseState.SHUT_DOWN)
+
+
 def keeps_quorum(state: ClusterState, *nodes: str) -> bool:
     """Return whether the voters that are reachable now would have a quorum without these nodes."""
     voters = [member.name for member in state.voters()]
     fenced = [node for node, lease in state.leases.items() if lease.state is LeaseState.EXPIRED]
-    lost = {*nodes, *fenced}
+    lost = {*nodes, *fenced, *shut_down_nodes(state)}
     left = [name for name in voters if name not in lost and not unreachable_since(state, name)]
     return 2 * len(left) > len(voters)
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.base import Value
-from blixard.model.ha import SHUTDOWN_LEASES, LeaseState
+from blixard.model.ha import LeaseState
 from blixard.model.replicated.ha import ExpireLease, LeaseRecord, LiftBan
+from blixard.scheduler.ha import grace
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
@@ -70,7 +71,9 @@ def plan_bmc_queries(state: ClusterState, watch: LeaseWatch, timings: HaTimings)
             and not cluster_brake(state, watch),
         )
         for lease, silence_ms in _overdue_leases(state, watch, timings)
-        if silence_ms >= timings.ask_bmc_ms
+        # A host that is off runs no guests, so the question need not wait for an extended lease.
+        if watch.silence_ms(lease.node, lease.renewal)
+        >= grace.grace_ms(lease, watch, timings) + timings.ask_bmc_ms
     ]
 
 
@@ -88,10 +91,6 @@ def _overdue_leases(
     for node in sorted(state.armed_by_node):
         lease = state.leases[node]
         silence_ms = watch.silence_ms(node, lease.renewal)
-        if lease.state is LeaseState.SHUT_DOWN:
-            silence_ms -= max(timings.shutdown_grace_ms, SHUTDOWN_LEASES * lease.lease_ms)
-        elif watch.is_missing_since_outage(node):
-            silence_ms -= timings.outage_grace_ms
-        is_overdue = silence_ms >= min(timings.ask_bmc_ms, fencing_wait_ms(lease, timings))
-        if is_overdue and lease.state is not LeaseState.EXPIRED:
-            yield lease, silence_ms
+        grace_ms = grace.grace_ms(lease, watch, timings)
+        if silence_ms >= grace_ms and lease.state is not LeaseState.EXPIRED:
+            yield lease, silence_ms - max(grace_ms, grace.extension_ms(lease))

@@ -20,6 +20,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
+from blixard.scheduler.ha.grace import data_loss_wait_ms, may_lose_data
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.scheduler.replication.failover import failover_objections
@@ -46,6 +47,11 @@ class Assignment(NamedTuple):
     starts: bool = False
     finishes_migration: bool = False
     reason: str = ""
+
+    @property
+    def may_lose_data(self) -> bool:
+        """Whether the VM's node may have writes that the target lacks."""
+        return not self.finishes_migration and may_lose_data(self.vm, self.target)
 
 
 def in_start_order(state: ClusterState, vms: Iterable[VmRecord]) -> list[VmRecord]:
@@ -178,6 +184,8 @@ def plan_failovers(
         assignments = assign(
             state, lease.node, failed_at_ms=lease.renewed_at_ms, age_ms=age_ms, timings=timings
         )
+        if watch.silence_ms(lease.node, lease.renewal) < data_loss_wait_ms(lease, watch, timings):
+            assignments = [found for found in assignments if not found.may_lose_data]
         if possible := [assignment for assignment in assignments if assignment.target]:
             orders = [found.vm.spec.autostart_order for found in possible if found.starts]
             turn = min([*orders, *_starting_orders(state, lease.node, age_ms, timings)], default=0)

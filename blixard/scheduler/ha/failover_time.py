@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from blixard.model.ha import LeaseState
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
+from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes
+from blixard.scheduler.ha import grace
 from blixard.scheduler.ha.expiry import fencing_wait_ms
 from blixard.scheduler.ha.timings import timings_for_lease
+from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.fencing import mount_of
@@ -36,10 +40,11 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     """Estimate an automatic failover to `target`, without the waits of the start order.
 
     The estimate assumes that the node's lease runs out, because a BMC may be unreachable too.
+    After an outage of the cluster, the time counts from the return of the quorum.
     """
     if not target or (lease := state.leases.get(vm.node)) is None:
         return FailoverTime()
-    seconds = fencing_wait_ms(lease, timings_for_lease(lease.lease_ms)) // 1000 + START_SECONDS
+    seconds = max(_waits_ms(lease, vm, target)) // 1000 + START_SECONDS
     if blocklisted_disks(state, vm):
         seconds += BLOCKLIST_SECONDS
     if vm.location.is_shared:
@@ -55,6 +60,28 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
         return FailoverTime(seconds)
     delay = f"node {target} reads {format_bytes(replica.size_bytes)} first, because {reason}"
     return FailoverTime(seconds + read_seconds, delay)
+
+
+def remaining_wait_seconds(state: ClusterState, vm: VmRecord, target: str, now_ms: int) -> int:
+    """Estimate the time that is left until the VM of a missing host fails over to `target`."""
+    lease = state.leases[vm.node]
+    expiry_ms, data_loss_ms = _waits_ms(lease, vm, target)
+    wait_ms = data_loss_ms if lease.state is LeaseState.EXPIRED else max(expiry_ms, data_loss_ms)
+    since_ms = lease.outage.since_ms if lease.outage else lease.renewed_at_ms
+    return max(wait_ms - max(now_ms - since_ms, 0), 0) // 1000
+
+
+def _waits_ms(lease: LeaseRecord, vm: VmRecord, target: str) -> tuple[int, int]:
+    """Return the time until the lease expires, and the time for which the VM's data is awaited."""
+    watch = LeaseWatch()
+    timings = timings_for_lease(
+        lease.lease_ms, cold_start_wait_ms=lease.outage.wait_ms if lease.outage else 0
+    )
+    grace_ms = max(grace.grace_ms(lease, watch, timings), grace.extension_ms(lease))
+    return (
+        grace_ms + fencing_wait_ms(lease, timings),
+        grace.data_loss_wait_ms(lease, watch, timings) if grace.may_lose_data(vm, target) else 0,
+    )
 
 
 def _lock_waits(state: ClusterState, vm: VmRecord) -> Iterator[FailoverTime]:

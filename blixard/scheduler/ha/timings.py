@@ -25,6 +25,8 @@ class HaTimings(Value, frozen=True):
         links and hosts return at different times.
     :param shutdown_grace_ms: the additional time before the lease of a host expires, if the host
         has shut down cleanly.
+    :param cold_start_wait_ms: how long after an outage a failover that would lose data waits for
+        the missing host.
     :param start_timeout_ms: how long a VM that does not start delays the failover of the VMs that
         come later in the start order.
     :param failovers_max: the maximum number of a VM's automatic failovers within
@@ -42,6 +44,7 @@ class HaTimings(Value, frozen=True):
     outage_ms: int = 20_000
     outage_grace_ms: int = 120_000
     shutdown_grace_ms: int = 600_000
+    cold_start_wait_ms: int = 600_000
     start_timeout_ms: int = 60_000
     failovers_max: int = 2
     failover_window_ms: int = 3_600_000
@@ -62,8 +65,11 @@ _SCALED = (
 )
 
 
-def timings_for_lease(lease_ms: int) -> HaTimings:
-    """Return the default timings, with the waits scaled to a lease of another length."""
+def timings_for_lease(lease_ms: int, **settings: int) -> HaTimings:
+    """Return the default timings, with the waits scaled to a lease of another length.
+
+    :param settings: the timings that are configured separately.
+    """
     default = HaTimings()
     waits = {name: getattr(default, name) * lease_ms // DEFAULT_LEASE_MS for name in _SCALED}
-    return replace(default, **waits)
+    return replace(default, **waits, **settings)

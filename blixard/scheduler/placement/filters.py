@@ -18,6 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.platform import check_nic_model
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.leases import shutdown_reason
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
@@ -151,7 +152,9 @@ def constraint_objections(
     """Yield the objections to a node that do not concern its capacity."""
     for why in (
         cordon_message(state, node),
-        unreachable_reason(state, node) or unhealthy_reason(state, node),
+        unreachable_reason(state, node)
+        or unhealthy_reason(state, node)
+        or shutdown_reason(state, node),
     ):
         if why:
             yield Objection(why, "on_node")

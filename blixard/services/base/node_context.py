@@ -19,6 +19,7 @@ from blixard.model.requests import NodeObservations
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.drain.balancing_loop import LatestLoad
+from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.secretbox import SecretBox
@@ -68,6 +69,7 @@ class NodeContext:
     latest_load: LatestLoad = field(default_factory=LatestLoad)
     host_observations: Callable[[], NodeObservations] = NodeObservations
     """Returns the latest results of the periodic checks of this host."""
+    power_progress: ProgressExchange
 
     cluster_ports: ClusterPorts
     image_ports: ImagePorts

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.ha import EndFailoverWait, SetHaArmed
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import ha as views
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.waits import is_awaited
 
 
 async def get_ha_status(ctx: CallContext, request: r.GetHaStatusRequest) -> r.HaStatusReply:
@@ -27,7 +29,24 @@ async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaSt
         is_done = state.ha_disarmed is request.disarm
         return Decision(body=None if is_done else SetHaArmed(armed=not request.disarm))
 
-    if request.dry_run:
+    return await _change(ctx, decide, dry_run=request.dry_run)
+
+
+async def end_failover_wait(ctx: CallContext, request: r.EndFailoverWaitRequest) -> r.HaStatusReply:
+    """Let the VMs of all missing hosts fail over as soon as those hosts are fenced."""
+
+    def decide(state: ClusterState) -> Decision:
+        awaited = (lease for lease in state.leases.values() if is_awaited(state, lease))
+        renewals = dict(sorted((lease.node, lease.renewal) for lease in awaited))
+        return Decision(body=EndFailoverWait(renewals=renewals) if renewals else None)
+
+    return await _change(ctx, decide, dry_run=request.dry_run)
+
+
+async def _change(
+    ctx: CallContext, decide: Callable[[ClusterState], Decision], *, dry_run: bool
+) -> r.HaStatusReply:
+    if dry_run:
         body = decide(ctx.node_ctx.state).body
         return await _status(ctx, ctx.dry_run(body), changed=body is not None)
     outcome = await ctx.commit(decide)

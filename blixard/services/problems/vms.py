@@ -14,6 +14,7 @@ from blixard.model.ha import HaMode, HaState
 from blixard.model.pending_change import ChangeState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.durations import roughly
 from blixard.model.vm import VmState
 from blixard.scheduler import faults
 from blixard.services.problems import vm_remedies as remedies
@@ -23,6 +24,7 @@ from blixard.services.problems.text import join_names, join_reasons
 from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import is_lagging, replication_status
+from blixard.state.ha.waits import is_awaited
 from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import detached_volumes
@@ -133,6 +135,13 @@ def _unexplained(facts: Facts, vm: VmRecord) -> _Explanation:
 def _outage(facts: Facts, vm: VmRecord) -> _Explanation:
     ha = vm_ha(vm, facts.state, facts.now_ms)
     wait = f"wait for the failover: see 'blixard vm show {vm.name}'"
+    if ha and ha.wait_seconds and is_awaited(facts.state, facts.state.leases[vm.node]):
+        predicate = f"waits {roughly(ha.wait_seconds)} more for node {vm.node} before it fails over"
+        remedy = (
+            f"start the host of {vm.node}. If that host will not return, run "
+            "'blixard cluster ha end-wait'"
+        )
+        return _Explanation(predicate, ha.message, facts.privileged(remedy))
     if ha and ha.state is HaState.FAILING_OVER:
         return _Explanation("is failing over", ha.message, wait)
     if unreachable_since(facts.state, vm.node):

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
 from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.durations import roughly
 from blixard.model.vm import VmState
 from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
-from blixard.scheduler.ha.failover_time import expected_failover_time
+from blixard.scheduler.ha.failover_time import expected_failover_time, remaining_wait_seconds
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.timings import HaTimings
@@ -17,6 +18,7 @@ from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
+from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import crashes, detached_volumes
 
@@ -45,7 +47,7 @@ def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
     assignment = assign_vm(
         state, vm, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
     )
-    return _vm_view(state, assignment, _node_blocker(state, vm.node))
+    return _vm_view(state, assignment, _node_blocker(state, vm.node), now_ms)
 
 
 def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
@@ -55,7 +57,7 @@ def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
         state, node, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
     )
     blocker = _node_blocker(state, node)
-    vms = tuple(_vm_view(state, assignment, blocker) for assignment in assignments)
+    vms = tuple(_vm_view(state, assignment, blocker, now_ms) for assignment in assignments)
     has_quorum = keeps_quorum(state, node)
     return HostLoss(
         node=node,
@@ -83,6 +85,7 @@ def node_ha(state: ClusterState, node: str) -> NodeHa:
         watchdog_seconds=lease.watchdog_ms // 1000,
         armed_vms=len(armed_vms(state, node)),
         message=message,
+        is_awaited=is_awaited(state, lease),
     )
 
 
@@ -90,7 +93,7 @@ def _has_failed(state: ClusterState, node: str) -> bool:
     lease = state.leases.get(node)
     if lease is not None and lease.state is not LeaseState.ACTIVE:
         return lease.state is not LeaseState.RELEASED
-    return bool(unreachable_since(state, node))
+    return bool(unreachable_since(state, node) or (lease and lease.outage))
 
 
 def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
@@ -119,10 +122,10 @@ def _node_blocker(state: ClusterState, node: str) -> str:
     return requirements.fencing_blocker(state, node) or host_loss_blocker(state, node)
 
 
-def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> VmHa:
+def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now_ms: int) -> VmHa:
     vm = assignment.vm
     problem, has_failed = node_blocker or assignment.reason, _has_failed(state, vm.node)
-    handover = vm.current_handover
+    handover, wait_seconds = vm.current_handover, 0
     if not has_failed and (fault := handover.reason if handover else faults.vm_fault(state, vm)):
         assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=_TIMINGS)
         ha_state, message, problem = HaState.FAILING_OVER, fault, assignment.reason
@@ -142,7 +145,8 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
             f"{vm.name} --dry-run' shows what a manual failover would lose"
         )
     else:
-        ha_state, message = HaState.FAILING_OVER, _progress_message(state, vm.node)
+        wait_seconds = remaining_wait_seconds(state, vm, assignment.target, now_ms)
+        ha_state, message = HaState.FAILING_OVER, _progress_message(state, vm.node, wait_seconds)
     expected = expected_failover_time(state, vm, "" if problem else assignment.target)
     return VmHa(
         name=vm.name,
@@ -156,6 +160,7 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> 
         message="; ".join(filter(None, (message, detached_volumes.describe(state, vm)))),
         failover_seconds=expected.seconds,
         delay_reason=expected.delay_reason,
+        wait_seconds=wait_seconds,
     )
 
 
@@ -170,11 +175,14 @@ def _state_on_working_host(state: ClusterState, vm: VmRecord, problem: str) -> t
     return HaState.UNPROTECTED if problem else HaState.PROTECTED, problem
 
 
-def _progress_message(state: ClusterState, node: str) -> str:
-    match state.leases[node].state:
-        case LeaseState.EXPIRED:
-            return "the VM waits for its turn in the start order"
-        case LeaseState.SHUT_DOWN:
-            return f"the host of node {node} has shut down, and gets time to return"
-        case _:
-            return f"node {node} is not fenced yet"
+def _progress_message(state: ClusterState, node: str, wait_seconds: int) -> str:
+    lease = state.leases[node]
+    if lease.state is LeaseState.EXPIRED and not wait_seconds:
+        return "the VM waits for its turn in the start order"
+    if not is_awaited(state, lease):
+        cause = f"node {node} is not fenced yet"
+    elif lease.outage:
+        cause = f"node {node} is missing since an outage of the cluster, and gets time to return"
+    else:
+        cause = f"the host of node {node} has shut down, and gets time to return"
+    return f"{cause}: the failover begins in {roughly(wait_seconds)}" if wait_seconds else cause

@@ -102,7 +102,9 @@ def _nodes(state: ClusterState) -> tuple[object, ...]:
 
 def _ha(state: ClusterState) -> tuple[object, ...]:
     # Leave out the lease renewals, which happen every few seconds.
-    return state.ha_disarmed, {node: lease.state for node, lease in state.leases.items()}
+    return state.ha_disarmed, {
+        node: (lease.state, lease.outage, lease.wait_ended) for node, lease in state.leases.items()
+    }
 
 
 _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {

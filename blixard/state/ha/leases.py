@@ -9,6 +9,7 @@ VM is a VM that its node will fence if the node's lease expires.
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
@@ -33,6 +34,13 @@ def armed_vms(state: ClusterState, node: str) -> list[VmRecord]:
     return [vm for vm in state.vms_on(node) if vm.is_armed]
 
 
+def shutdown_reason(state: ClusterState, node: str) -> str:
+    """Return a message if the node has announced the shutdown of its host, or ''."""
+    lease = state.leases.get(node)
+    has_announced = lease is not None and lease.state is LeaseState.SHUT_DOWN
+    return f"the host of node {node} is shutting down or off" if has_announced else ""
+
+
 def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:
     """Return the state with the lease added or updated."""
     return replace(state, leases=state.leases.insert(lease.node, lease))
@@ -40,7 +48,9 @@ def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:
 
 def renewed(lease: LeaseRecord) -> LeaseRecord:
     """Return the lease after a sign of life from its node, which cancels an expiry."""
-    return replace(lease, renewal=lease.renewal + 1, state=LeaseState.ACTIVE)
+    return replace(
+        lease, renewal=lease.renewal + 1, state=LeaseState.ACTIVE, outage=UNSET, wait_ended=UNSET
+    )
 
 
 def check_not_banned(lease: LeaseRecord) -> None:

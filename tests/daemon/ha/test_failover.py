@@ -21,7 +21,11 @@ from tests.support.waiting import is_unavailable, until
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
-SETTINGS = {"ha.lease_seconds": "12", "ha.watchdog_timeout_seconds": "1"}
+SETTINGS = {
+    "ha.lease_seconds": "12",
+    "ha.watchdog_timeout_seconds": "1",
+    "ha.cold_start_wait_seconds": "0",
+}
 SPEC = VmSpec(
     image="tiny:1",
     memory_mib=32,

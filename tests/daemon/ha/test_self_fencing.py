@@ -23,7 +23,11 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs]
 
-SETTINGS = {"ha.lease_seconds": "4", "ha.watchdog_timeout_seconds": "1"}
+SETTINGS = {
+    "ha.lease_seconds": "4",
+    "ha.watchdog_timeout_seconds": "1",
+    "ha.cold_start_wait_seconds": "0",
+}
 SPEC = VmSpec(
     name="web1",
     image="tiny:1",

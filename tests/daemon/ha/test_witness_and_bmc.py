@@ -109,7 +109,7 @@ async def test_witness_forwards_renewals_and_a_bmc_confirms_the_loss_of_the_lead
 
 
 async def test_isolated_host_without_a_watchdog_is_powered_off_before_the_failover() -> None:
-    settings = {"ha.watchdog": "", "ha.lease_seconds": "8"}
+    settings = {"ha.watchdog": "", "ha.lease_seconds": "8", "ha.cold_start_wait_seconds": "0"}
     async with protected_vm(settings) as (cluster, client, bmcs):
         cluster.network.split(["n1"], ["n2", "n3"])
         records = await until_failed_over(client)

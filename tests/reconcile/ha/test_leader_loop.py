@@ -107,7 +107,7 @@ async def test_outage_is_noticed_although_the_engine_names_a_leader(leader: Lead
     leader.has_quorum = False
     await leader.run(100)
     leader.has_quorum = True
-    await leader.run(150)
+    await leader.run(580)
     assert leader.nodes() == {"n1"}
     await leader.run(30)
     assert leader.nodes() == {"n2"}

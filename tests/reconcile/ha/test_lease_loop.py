@@ -81,12 +81,10 @@ class Node:
         self.loop.start()
 
     async def stop(self, *, host_shuts_down: bool = False) -> None:
-        async def is_host_shutting_down() -> bool:
-            return host_shuts_down
-
-        closing = asyncio.get_running_loop().create_task(
-            self.loop.close(is_host_shutting_down=is_host_shutting_down)
-        )
+        if host_shuts_down:
+            self.loop.announce_shutdown()
+            await self.run(1, check=False)
+        closing = asyncio.get_running_loop().create_task(self.loop.close())
         while not closing.done():
             await self.run(1, check=False)
         await closing
@@ -263,6 +261,45 @@ async def test_guests_get_time_to_shut_down_with_their_host(node: Node) -> None:
     assert (node.is_armed, node.was_frozen) == (True, False)
     await node.run(20)
     assert (node.is_armed, node.is_frozen) == (True, True)
+
+
+async def test_shutdown_without_quorum_extends_the_lease_only_once_it_is_committed(
+    node: Node,
+) -> None:
+    node.disconnect()
+    node.has_quorum = False
+    node.loop.announce_shutdown()
+    assert not node.loop.guests_at_risk()
+    await node.run(10)
+    assert (node.loop.guests_at_risk(), node.was_frozen) == ({"web"}, False)
+    await node.run(21)
+    assert node.is_frozen
+    node.reconnect()
+    await node.run(5)
+    assert node.cluster.state.leases["n1"].state is LeaseState.SHUT_DOWN
+    assert (node.is_armed, node.is_frozen) == (True, False)
+
+
+async def test_long_shutdown_keeps_its_lease_while_there_is_a_quorum(node: Node) -> None:
+    node.loop.announce_shutdown()
+    await node.run(320)
+    assert (node.is_armed, node.was_frozen) == (True, False)
+
+
+@pytest.mark.parametrize("follows", [False, True])
+async def test_vm_stays_armed_only_if_its_host_follows_the_shutdown_of_the_others(
+    node: Node, follows: bool
+) -> None:
+    for other in ("n2", "n3"):
+        node.cluster.down.add(other)
+        node.cluster.commit(ha.ReleaseLease(host_shuts_down=True), other)
+        await node.run(3)
+    if follows:
+        node.loop.announce_shutdown()
+    await node.run(12)
+    node.disconnect()
+    await node.run(60)
+    assert (node.is_armed, node.was_frozen) == (follows, False)
 
 
 async def test_cancelled_shutdown_ends_the_longer_lease_before_a_renewal(node: Node) -> None:

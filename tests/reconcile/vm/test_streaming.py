@@ -21,7 +21,7 @@ from blixard.model.replicated.records import ImageRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, SnapshotState, VmState, WaitCondition
 from blixard.reconcile.images import streams
-from blixard.reconcile.replication.plan import is_update_suspended, should_stop_before_host
+from blixard.reconcile.replication.plan import is_update_suspended
 from blixard.reconcile.vm import streaming
 from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
@@ -64,7 +64,6 @@ async def test_guest_runs_before_its_image_is_stored_and_then_switches(node: InP
     await start_streaming(node)
     await wait_for_message(node, "streaming image tiny:1")
     assert not await node.images.is_intact(SHA)
-    assert should_stop_before_host(node.state, node.vm("web1"))
     (export,) = mover(node).streams
     export.trace = ((0, 1),)
     await finish_transfer(node)

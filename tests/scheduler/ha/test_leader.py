@@ -65,10 +65,10 @@ def test_new_leader_lets_the_nodes_renew_first(cluster: HaCluster) -> None:
     assert cluster.seconds_until_failover() == 11
 
 
-def test_node_gets_two_more_minutes_after_an_outage(cluster: HaCluster) -> None:
+def test_replicated_vm_waits_ten_minutes_after_an_outage(cluster: HaCluster) -> None:
     cluster.fail("n1")
     cluster.run(300, has_quorum=False)
-    assert cluster.seconds_until_failover() == 171
+    assert cluster.seconds_until_failover() == 601
 
 
 def test_grace_period_ends_when_the_node_is_back(cluster: HaCluster) -> None:
@@ -82,7 +82,7 @@ def test_leader_that_was_suspended_measures_again(cluster: HaCluster) -> None:
     cluster.fail("n1")
     cluster.run(1)
     cluster.now_ms += 100_000
-    assert cluster.seconds_until_failover() == 171
+    assert cluster.seconds_until_failover() == 601
 
 
 def test_host_that_shut_down_gets_ten_more_minutes(cluster: HaCluster) -> None:

@@ -157,6 +157,7 @@ VALID_WHEN_EMPTY = {
     *("VmService/ImportVm", "ClusterService/RaisePlatform"),
     "ClusterService/BalanceCluster",  # no limit on the number of migrations
     "ClusterService/SetHaArmed",  # arms, which is the state of a new cluster
+    "ClusterService/EndFailoverWait",  # applies to all missing hosts
     "ClusterService/DeclareLost",  # declares nothing
     "ClusterService/SetRestorePause",  # pauses, which deletes nothing
     "ClusterService/SetVmRetention",  # no retention, as in a new cluster

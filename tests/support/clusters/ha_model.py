@@ -23,6 +23,7 @@ from blixard.model.standby import Protect, ReportStandbys, StandbyRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.scheduler.ha.expiry import plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, observe
@@ -202,6 +203,8 @@ class HaCluster:
                 is_leader=has_quorum,
                 timings=self.timings,
             )
+            for note in plan_outage_notes(self.state, self.watch, self.timings):
+                self.commit(note)
             for expiry in plan_expiries(self.state, self.watch, self.timings):
                 self.commit(expiry)
             for failover in plan_failovers(

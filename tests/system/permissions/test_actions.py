@@ -166,6 +166,7 @@ WITHOUT_ALTERNATIVE = {
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
+    "ClusterService/EndFailoverWait",
     *("ClusterService/SetRestorePause", "ClusterService/DeclareLost"),
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("VmService/RecreateVmDisk", "PoolService/AdoptDisk"),

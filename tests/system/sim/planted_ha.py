@@ -20,7 +20,7 @@ from blixard.reconcile.ha import arming as arming_plan
 from blixard.reconcile.ha import guard_link, lease_loop
 from blixard.reconcile.ha import handover as node_handover
 from blixard.reconcile.ha.lease_loop import LeaseLoop
-from blixard.scheduler.ha import expiry
+from blixard.scheduler.ha import expiry, grace
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.placement import filters
 from blixard.state.ha import arming, failover, leases
@@ -90,6 +90,11 @@ async def _unlist_first(self: LeaseLoop, uuids: frozenset[str]) -> None:
     await _disarm(self, uuids)
 
 
+async def _extend_first(self: LeaseLoop, deadline: float) -> None:
+    self._instruct(self.guard.instructions._replace(deadline=deadline))
+    await _announce(self, deadline)
+
+
 def _only_lost(instructions: Instructions, now: float) -> frozenset[str]:
     return instructions.lost
 
@@ -114,6 +119,7 @@ def _exited_once_killed(uuid: str, instructions: Instructions, status: Any) -> b
 
 _start_blocker, _require_handover = LeaseLoop.start_blocker, handover.require_handover
 _renewed, _renew, _disarm = leases.renewed, LeaseLoop._renew, LeaseLoop._disarm
+_announce = LeaseLoop._announce
 _ALLOW = _returning(None)
 
 HA_DEFECTS = (
@@ -193,6 +199,19 @@ HA_DEFECTS = (
         "shutdown_outlasts_its_grace",
         ((lease_loop, "SHUTDOWN_LEASES", 25),),
         events=(Event.SHUTDOWN,),
+    ),
+    HaDefect(
+        "shutdown_extends_the_lease_without_a_commit",
+        ((LeaseLoop, "_announce", _extend_first),),
+        events=(Event.SHUTDOWN,),
+    ),
+    *(
+        HaDefect(
+            f"{event.name.lower()}_cuts_a_shutdown_short",
+            ((grace, "extension_ms", _returning(0)),),
+            events=(Event.SHUTDOWN, event),
+        )
+        for event in (Event.END_WAIT, Event.OUTAGE)
     ),
     # Unhealthy hosts.
     HaDefect(

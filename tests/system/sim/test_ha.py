@@ -38,6 +38,18 @@ def test_vm_without_a_target_is_disarmed() -> None:
     assert HaSearch(1, (Event.TARGET_HEALTH, Event.TARGET_CAPACITY)).run().exhaustive
 
 
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("storage", [Storage.REPLICAS, Storage.SHARED], ids=["replicas", "shared"])
+def test_invariants_hold_if_the_wait_after_a_shutdown_is_shortened(storage: Storage) -> None:
+    assert (
+        HaSearch(2, (Event.SHUTDOWN, Event.OUTAGE, Event.END_WAIT), storage=storage)
+        .run()
+        .exhaustive
+    )
+
+
 def test_guard_that_cannot_kill_gets_no_guest_on_a_shared_pool() -> None:
     assert HaSearch(0, storage=Storage.SHARED_OLD_GUARD).run().exhaustive
 

@@ -102,7 +102,7 @@ class HaCluster:
         guests = []
         for node in nodes:
             name = f"{'ha' if ha else 'plain'}-{random.randbytes(3).hex()}"
-            spec = VmSpec(name=name, image=IMAGE, vcpus=1, memory_mib=MEMORY_MIB, **fields)
+            spec = VmSpec(name=name, vcpus=1, memory_mib=MEMORY_MIB, **{"image": IMAGE, **fields})
             vm = self.client.create_vm(spec, power=power, on_node=node)
             guests.append(Guest(name, vm.uuid, node, ha))
             self.guests.append(guests[-1])

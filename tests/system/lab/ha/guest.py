@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 DISK_BYTES = 1 << 20
 DAY_SECONDS = 86_400
+CLEAN_STOP = 0x7FF
 _ORIGIN = 0x7C00
 _DIGITS = str.maketrans("ABCDEFGHIJKLMNOP", "0123456789abcdef")
 _LINE = re.compile(r"([A-P]{14})\s*")
@@ -91,6 +92,28 @@ def disk_image(program: str = _PROGRAM) -> bytes:
             else:
                 code += bytes.fromhex(word)
     return (code.ljust(510, b"\0") + b"\x55\xaa").ljust(DISK_BYTES, b"\0")
+
+
+def slow_disk_image(stop_seconds: int) -> bytes:
+    """Return a guest that keeps counting for `stop_seconds` after the power button.
+
+    Its last write sets the bits `CLEAN_STOP` in the counter, which the next boot shows.
+    """
+    head, _, rest = _PROGRAM.partition("idle:")
+    program = f"""
+        bf {stop_seconds.to_bytes(2, "little").hex()} ; di = the seconds that the shutdown takes
+        {head} >button
+    idle:
+        {rest[rest.index("halt:") :]}
+    button:
+        ba0006 ed f6c401 74 +return     ; was the power button pressed?
+        4f 75 +return
+        810e007e {CLEAN_STOP.to_bytes(2, "little").hex()} b443 >disk
+        ba0406 b80020 ef fa f4          ; power off
+    return:
+        c3
+    """
+    return disk_image(program)
 
 
 def parse(text: str) -> Line | None:

@@ -49,6 +49,7 @@ POOL_PATHS = {LOCAL_POOL: "/srv", SHARED_POOL: "/mnt/shared/pool"}
 _SETTINGS = {
     "BACKUP_STORES": f"nas={STORE}",
     "HA_LEASE_SECONDS": 8,
+    "HA_COLD_START_WAIT_SECONDS": 30,
     "HA_WATCHDOG_TIMEOUT_SECONDS": 8,
 }
 # Without this capability, libvirt reads a new QEMU's CPU flags with one query instead of 400.

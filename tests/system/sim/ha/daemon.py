@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from enum import Enum
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Any, NamedTuple, cast
 from unittest.mock import patch
 
@@ -26,6 +26,9 @@ from tests.system.sim.ha.log import HOME, WALL_CLOCK_MS, Log
 from tests.system.sim.ha.world import NOW, TICK_SECONDS, Daemon, Guest, Node, Transition, World
 from tests.system.sim.moves.cluster import VM
 
+_TURNS_MAX = 2
+"""Limits the repeated announcements of a shutdown, each of which makes a new state."""
+
 
 class Step(Enum):
     """The steps that the daemon can take in any order."""
@@ -36,7 +39,7 @@ class Step(Enum):
     ADMIT = "asks whether the guest may start"
     REPLY = "gets the reply to its renewal"
     STOP = "stops"
-    SHUT_DOWN = "stops for a shutdown"
+    ANNOUNCE = "announces its shutdown"
 
 
 class StepResult(NamedTuple):
@@ -79,6 +82,8 @@ class _Loop(LeaseLoop):
         )
         super().__init__(ports, GuardLink(self, lambda: NOW), on_failure=unused)
         self._is_caught_up = node.daemon.is_caught_up
+        if node.daemon.is_shutting_down:
+            self.announce_shutdown()
         self.guard.acknowledged = node.daemon.acknowledged
         self.guard.refresh()
         self._vms.refresh(ports.state())
@@ -101,7 +106,7 @@ class _Loop(LeaseLoop):
                 self._run_pass()
                 for work in self._spawned:
                     await work
-            elif step is Step.RENEW:
+            elif step in (Step.RENEW, Step.ANNOUNCE):
                 super()._renew_if_due()
                 for work in self._spawned:
                     await work
@@ -112,9 +117,7 @@ class _Loop(LeaseLoop):
             elif step is Step.REPLY:
                 await self._receive_reply()
             elif step is not Step.ADMIT:
-                await self.close(
-                    is_host_shutting_down=partial(asyncio.sleep, 0, step is Step.SHUT_DOWN)
-                )
+                await self.close()
         except _NoReplyError:
             pass
         vm = self._log.vm(self._node.known)
@@ -195,7 +198,10 @@ class DaemonModel:
         yield from self.proposing(world, Step.PASS)
         if node.daemon.is_caught_up and self._log.vm(node.known).current_handover:
             yield from self.proposing(world, Step.CONFIRM)
-        yield from self._renewals(world)
+        if node.daemon.is_shutting_down:
+            yield from self._shutdown(world)
+        else:
+            yield from self._renewals(world)
         if node.daemon.renewal is not None:
             yield f"n1 {Step.REPLY.value}", world._replace(node=self._take(node, Step.REPLY).node)
         if not world.has_permit and self._take(node, Step.ADMIT).may_start:
@@ -220,6 +226,15 @@ class DaemonModel:
         if (committed := self._log.commit(sent, result.command)) is not None:
             node = self._take(world.node, step, committed.log).node
             yield f"n1 {step.value}, and commits {name}", self._with_node(committed, node)
+
+    def _shutdown(self, world: World) -> Iterator[Transition]:
+        """The guest may take any time to stop, and a new daemon means a cancelled shutdown."""
+        lease = self._log.states[world.log].leases.get(HOME)
+        for label, after in self.proposing(world, Step.ANNOUNCE):
+            if after.log == world.log or lease is None or lease.turn < _TURNS_MAX:
+                yield label, after
+        stopped = self._take(world.node, Step.STOP).node
+        yield "the daemon exits", world._replace(node=stopped._replace(daemon=None))
 
     def _renewals(self, world: World) -> Iterator[Transition]:
         """A renewal that is committed at once is the worst case: the leader counts from then."""

@@ -15,7 +15,7 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import BanRenewals, ExpireLease, LiftBan
 from blixard.model.replicated.handover import BeginHandover
 from blixard.model.vm_recovery import RecoverVm
-from blixard.scheduler.ha import expiry, failover, handover
+from blixard.scheduler.ha import expiry, failover, grace, handover
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch, Sighting
 from tests.system.sim.ha.log import HOME, NEWEST, Log
@@ -25,7 +25,8 @@ from tests.system.sim.moves.cluster import VM
 
 _TICK_MS = TICK_SECONDS * 1000
 _NOW_MS = 1000 * _TICK_MS
-_TIMINGS = HaTimings()
+_TIMINGS = HaTimings(cold_start_wait_ms=0, outage_grace_ms=0)
+"""Without a wait after an outage, which is the worst case for safety."""
 
 
 class LeaderModel:
@@ -91,5 +92,5 @@ class LeaderModel:
         lease = self._log.states[number].leases.get(HOME)
         if lease is None:
             return 0
-        grace_ms = _TIMINGS.shutdown_grace_ms if lease.state is LeaseState.SHUT_DOWN else 0
+        grace_ms = max(grace.grace_ms(lease, LeaseWatch(), _TIMINGS), grace.extension_ms(lease))
         return math.ceil((lease.fenced_after_ms + _TIMINGS.margin_ms + grace_ms) / _TICK_MS)

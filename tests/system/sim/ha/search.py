@@ -11,13 +11,14 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from blixard.model.replicated.commands import Body
-from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.ha import EndFailoverWait, NoteOutageWait, SetHaArmed
 from blixard.model.standby import ReportStandbys
 from blixard.state.ha.requirements import arming_blocker
+from blixard.state.ha.waits import is_awaited
 from tests.system.sim.ha.daemon import DaemonModel, Step
 from tests.system.sim.ha.guard import GuardModel
 from tests.system.sim.ha.leader import LeaderModel
-from tests.system.sim.ha.log import HOME, WALL_CLOCK_MS, Log
+from tests.system.sim.ha.log import HOME, NEWEST, WALL_CLOCK_MS, Log
 from tests.system.sim.ha.world import (
     CLOSED,
     Event,
@@ -163,6 +164,7 @@ class HaSearch(ModelCheck[World]):
             report = ReportStandbys(uuid=VM, epoch=vm.permit_epoch, standbys=replicas)
             if replicas:
                 yield Event.REPLICA_LAG, "", self._request(world, report)
+        yield from self._waits(world)
         if not world.is_powered:
             return
         yield Event.POWER_LOSS, "", powered_off(world)
@@ -175,9 +177,19 @@ class HaSearch(ModelCheck[World]):
         yield Event.GUEST_EXIT, "", world._replace(guest=Guest.OFF)
         if world.node.daemon is not None:
             yield Event.DAEMON_CRASH, "", _without_daemon(world)
-            for event, step in ((Event.DAEMON_STOP, Step.STOP), (Event.SHUTDOWN, Step.SHUT_DOWN)):
-                for label, after in self._daemon.proposing(world, step):
-                    yield event, f": {label}", _without_daemon(after)
+            for label, after in self._daemon.proposing(world, Step.STOP):
+                yield Event.DAEMON_STOP, f": {label}", _without_daemon(after)
+            daemon = world.node.daemon._replace(is_shutting_down=True)
+            yield Event.SHUTDOWN, "", world._replace(node=world.node._replace(daemon=daemon))
+
+    def _waits(self, world: World) -> Iterator[tuple[Event, str, World]]:
+        """Both events can shorten the leader's wait, and must not shorten it too much."""
+        state = self._log.states[world.log]
+        if HOME in state.armed_by_node:
+            note = NoteOutageWait(HOME, NEWEST, waited_ms=0, wait_ms=0, measurement=0)
+            yield Event.OUTAGE, "", self._request(world, note)
+            if is_awaited(state, state.leases[HOME]):
+                yield Event.END_WAIT, "", self._request(world, EndFailoverWait({HOME: NEWEST}))
 
     def _request(self, world: World, body: Body) -> World:
         return self._log.commit(world, self._log.number(body)) or world

@@ -25,6 +25,8 @@ class Event(Enum):
     POWER_LOSS = "n1 loses its power"
     WATCHDOG_LOSS = "n1 boots without a watchdog"
     SHUTDOWN = "n1 begins to shut down"
+    OUTAGE = "the leader finds n1 missing after an outage of the cluster"
+    END_WAIT = "an operator ends the wait for n1"
     DAEMON_CRASH = "the daemon crashes"
     DAEMON_STOP = "the daemon stops"
     GUARD_HANG = "the guard hangs"
@@ -70,11 +72,13 @@ class Daemon(NamedTuple):
     :param acknowledged: the newest instructions that the guard is known to enforce.
     :param renewal: a committed renewal whose reply has not arrived: its deadline, and whether
         another member forwarded the renewal.
+    :param is_shutting_down: whether the daemon announces the host's shutdown instead of renewing.
     """
 
     is_caught_up: bool = False
     acknowledged: Instructions = Instructions()
     renewal: tuple[float, bool] | None = None
+    is_shutting_down: bool = False
 
 
 class Node(NamedTuple):

@@ -20,6 +20,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
+from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
@@ -115,6 +117,9 @@ class Daemon:
             self.ports,
             boot_id=str(host.boots),
             record_path=host.root / "boot",
+            cluster_order=ClusterStartOrder(
+                self.ports, ProgressExchange(migration_ports.call_peer), 0
+            ),
             start_reconciling=self._begin,
             wake_vm=self.vms.wake,
             on_failure=world.fail,

@@ -26,6 +26,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     state = params["state"]
     armed = state == "armed"
+    if params["end_wait"] and not armed:
+        raise ApiError("invalid_argument", "end_wait requires state=armed, because a disarmed cluster fails no VM over")
     reply = client.call("ClusterService/SetHaArmed", {"disarm": not armed, "dry_run": check_mode})
     changed = reply["changed"]
     verb = "is already" if not changed else "would be" if check_mode else "is"
@@ -35,12 +37,29 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "status": _status(reply),
         "msg": f"high availability {verb} {state}",
     }
-    if not armed and params["wait"] and not check_mode:
-        try:
+    try:
+        if params["end_wait"]:
+            result.update(_end_wait(client, reply, check_mode))
+        elif not armed and params["wait"] and not check_mode:
             result["status"] = _wait(lambda: _status(client.call(STATUS, {})), _armed_nodes, params["wait_timeout"])
-        except ApiError as error:
-            raise error.with_partial(result)
+    except ApiError as error:
+        raise error.with_partial(result)
     return result
+
+
+def _end_wait(client: Client, arming: dict, check_mode: bool) -> dict:
+    """End the wait for missing hosts, and return the keys of the task result that this changes."""
+    reply = client.call("ClusterService/EndFailoverWait", {"dry_run": check_mode})
+    if not reply["changed"]:
+        return {}
+    awaited = [node["name"] for node in arming["nodes"] if node["is_awaited"]]
+    before = {"armed": not arming["changed"], "awaited_nodes": awaited}
+    return {
+        "changed": True,
+        "diff": diff("high availability", before, {"armed": True, "awaited_nodes": []}),
+        "status": _status(reply),
+        "msg": "{0} the wait for {1}".format("would end" if check_mode else "ended", ", ".join(awaited)),
+    }
 
 
 def info(client: Client, params: dict) -> dict:

@@ -20,6 +20,14 @@ options:
     type: str
     choices: [armed, disarmed]
     required: true
+  end_wait:
+    description:
+      - Stop waiting for the hosts that are missing since their shutdown or an outage of the whole cluster.
+        Their VMs fail over as soon as the hosts are fenced, and lose the writes that their replicas lack.
+      - Requires O(state=armed).
+    type: bool
+    default: false
+    version_added: "0.17.0"
   wait:
     description: With O(state=disarmed), wait until every node has disarmed its VMs.
     type: bool
@@ -53,6 +61,11 @@ EXAMPLES = r"""
 - name: Resume automatic failover
   blixard.core.blixard_ha:
     state: armed
+
+- name: Fail over the VMs of a host that has not returned after a power cut
+  blixard.core.blixard_ha:
+    state: armed
+    end_wait: true
 """
 
 RETURN = r"""

@@ -1,0 +1,79 @@
+"""Extends the start order after a boot to the VMs of the other nodes.
+
+A node that responds says itself which of its VMs are still starting, and limits how long each may
+take. A missing node is awaited for a limited time, if the state shows that it would start a VM.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Collection
+
+import structlog
+
+from blixard.model.ha import POWER_CYCLE_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.host.autostart import earlier_remote_vms
+from blixard.reconcile.host.power_progress import POLL_SECONDS, ProgressExchange
+from blixard.reconcile.ports import ReconcilePorts
+
+_log = structlog.get_logger(__name__)
+
+
+class ClusterStartOrder:
+    """Tells the autostart loop whether other nodes have earlier VMs to start.
+
+    :param wait_seconds: how long missing nodes are awaited in total, from the first question.
+    """
+
+    def __init__(
+        self, ports: ReconcilePorts, exchange: ProgressExchange, wait_seconds: float
+    ) -> None:
+        self._ports = ports
+        self._exchange = exchange
+        self._wait_seconds = wait_seconds
+        self._give_up_at = math.inf
+        self._ask_again_at = -math.inf
+        self._awaited_nodes: list[str] = []
+        self._first_nodes: dict[str, str] = {}
+
+    def publish(self, orders: Collection[int]) -> None:
+        """Let other nodes wait for this node's VMs with these orders."""
+        self._exchange.set_starting(orders)
+
+    def failed_over_vms(self) -> list[VmRecord]:
+        """Return the awaited VMs that have changed nodes. No autostart loop reports on these."""
+        vms = self._ports.state().vms
+        return [
+            vms[uuid]
+            for uuid, node in self._first_nodes.items()
+            if uuid in vms and vms[uuid].node != node
+        ]
+
+    async def must_wait(self, order: int) -> bool:
+        """Return whether the VMs with this order must wait. Ask again after `POLL_SECONDS`."""
+        state, clock = self._ports.state(), asyncio.get_running_loop().time
+        if not order or state.level < POWER_CYCLE_LEVEL:
+            return False
+        if clock() < self._ask_again_at:
+            return True
+        self._give_up_at = min(self._give_up_at, clock() + self._wait_seconds)
+        earlier = earlier_remote_vms(state, self._ports.node, order)
+        nodes = sorted({vm.node for vm in earlier})
+        answers = await self._exchange.ask(nodes)
+
+        def is_awaited(node: str) -> bool:
+            if (progress := answers.get(node)) is None or not progress.knows_starts:
+                return clock() < self._give_up_at
+            return any(starting < order for starting in progress.starting_orders)
+
+        awaited = list(filter(is_awaited, nodes))
+        if awaited and awaited != self._awaited_nodes:
+            _log.info("waiting for earlier VMs on other nodes", order=order, nodes=awaited)
+        self._awaited_nodes = awaited
+        for vm in earlier:
+            if vm.node in awaited:
+                self._first_nodes.setdefault(vm.uuid, vm.node)
+        self._ask_again_at = clock() + POLL_SECONDS if awaited else -math.inf
+        return bool(awaited)
