@@ -24,7 +24,7 @@ from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import create_directories
 from blixard.daemon.host.hypervisor import make_backend
 from blixard.daemon.host.programs import require_programs
-from blixard.daemon.host.shutdown import HostShutdown, read_plan
+from blixard.daemon.host_shutdown import HostShutdown, read_plan
 from blixard.daemon.joining.staging import initial_members
 from blixard.daemon.joining.startup import join_at_startup
 from blixard.daemon.listeners import Listeners

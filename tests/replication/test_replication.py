@@ -252,7 +252,7 @@ async def shut_guests_down(guest: Guest, seconds: float = 300) -> None:
     host = guest.hosts["n1"]
     await host.vms.close()
     deadline = asyncio.get_running_loop().time() + seconds
-    await guest_shutdown.GuestShutdown(host.ports, deadline, lambda _uuid: True).run()
+    await guest_shutdown.GuestShutdown(host.vms._ports, deadline, lambda _uuid: True).run()
 
 
 async def test_host_shutdown_replicates_what_the_guest_writes_while_shutting_down(

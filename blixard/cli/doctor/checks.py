@@ -467,7 +467,7 @@ def check_autostart(facts: Facts) -> Iterator[Finding]:
         yield _warn(
             "libvirt-guests",
             f"the unit libvirt-guests is {facts.system.guests_unit}: a host shutdown powers "
-            "off the guests without shutting them down",
+            "off the guests without shutting them down if blixardd is not running",
             "ON_SHUTDOWN=shutdown in /etc/default/libvirt-guests; "
             "systemctl enable --now libvirt-guests",
         )

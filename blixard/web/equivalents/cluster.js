@@ -68,6 +68,10 @@ export const CLUSTER_MAPPINGS = {
     }),
     commands: [command(`cluster recovery ${resume ? "resume" : "pause"}`, [], {})],
   }),
+  "ClusterService/EndFailoverWait": () => ({
+    task: task("Stop waiting for", "missing hosts", "ha", { state: "armed", end_wait: true }),
+    commands: [command("cluster ha end-wait", [])],
+  }),
   "ClusterService/SetHaArmed": ({ disarm }) => ({
     task: task(disarm ? "Disarm" : "Arm", "high availability", "ha", { state: disarm ? "disarmed" : "armed" }),
     commands: [command(`cluster ha ${disarm ? "disarm" : "arm"}`, [])],

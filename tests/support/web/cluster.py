@@ -68,6 +68,10 @@ class WebCluster:
         """Stop a node's daemon, which makes the node unreachable."""
         self._process.stop(node)
 
+    def shut_down(self, node: str) -> None:
+        """Stop a node's daemon as in a shutdown of its host."""
+        self._process.stop(node, with_host=True)
+
     def start(self, node: str) -> None:
         """Start a daemon again on the same HTTPS port, and wait until it has caught up."""
         port = {"transport.http.bind_address": self.origin(node).removeprefix("https://")}

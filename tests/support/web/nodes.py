@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
+from unittest.mock import patch
 
 from tests.support.programs.daemon import ROOT, DaemonFailed
 
@@ -64,9 +65,9 @@ class NodeProcess:
             ca_file=f"{settings['node.data_dir']}/ca.pem",
         )
 
-    def stop(self, name: str) -> None:
-        """Stop a daemon."""
-        self._order({"stop": name})
+    def stop(self, name: str, *, with_host: bool = False) -> None:
+        """Stop a daemon, optionally as if its host were shutting down."""
+        self._order({"stop": name, "with_host": with_host})
 
     def _order(self, order: Mapping[str, object]) -> Any:
         assert self._process.stdin is not None
@@ -92,7 +93,10 @@ async def _serve_orders() -> None:
             await daemon.start()
             print(json.dumps(daemon.addresses), flush=True)
         else:
-            await daemons.pop(order["stop"]).stop()
+            with patch(
+                "blixard.daemon.host.facts.is_shutting_down", return_value=order["with_host"]
+            ):
+                await daemons.pop(order["stop"]).stop()
             print("{}", flush=True)
     os._exit(0)  # the daemons' threads would delay a regular exit
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from blixard.model.cluster import Role
 from blixard.model.governing import Amounts
+from blixard.model.ha import HaMode
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
@@ -197,6 +198,17 @@ def maintenance(cluster: WebCluster, _directory: Path) -> Rounds:
         cluster.client.update_vm(VmSpec(name=f"large{share}"), home="*")
     balanced = {"operations": {"balance_cluster  completed": 1}}
     yield [Case("host.rebalance", "/hosts", ["Rebalance"], {"moves": "1"}, balanced)]
+
+
+@scenario("ha.end-wait")
+def missing_host(cluster: WebCluster, _directory: Path) -> Rounds:
+    client = cluster.client
+    wait_until(lambda: not any(node.message for node in client.ha_status().nodes))
+    create_vms(cluster, "awaited", "n3", protect=Protect(copies=2), ha=HaMode.RESTART)
+    wait_until(lambda: client.ha_status().vms[0].armed)
+    cluster.shut_down("n3")
+    wait_until(lambda: any(node.silent_since_ms for node in client.nodes().nodes))
+    yield [Case("ha.end-wait", "/ha", ["End the wait"], {}, {"ha": {"awaited": 0}})]
 
 
 @scenario("host.balancing")

@@ -107,7 +107,8 @@ def read_state(client: Client, calls: Path) -> State:
     state["retention"] = {"seconds": client.vm_retention().seconds}
     state |= {f"deleted/{vm.name}": {"state": vm.state.value} for vm in client.deleted_vms()}
     state["recovery"] = {"paused": client.restore_pause() is not None}
-    state["ha"] = {"armed": client.ha_status().armed}
+    ha = client.ha_status()
+    state["ha"] = {"armed": ha.armed, "awaited": sum(node.is_awaited for node in ha.nodes)}
     state["operations"] = Counter(
         f"{operation.kind.value} {operation.name} {operation.state.value}"
         for operation in client.operations()

@@ -21,6 +21,7 @@ import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { FailedHosts } from "./failover.js";
 import { LossPlan } from "./plan.js";
+import { AwaitedHosts } from "./waiting.js";
 
 /** @type {Column<Schema<"VmHa">>[]} */
 const VM_COLUMNS = [
@@ -92,6 +93,7 @@ function Status({ status, without }) {
   <//>`;
   return html`
     ${status.message && html`<${Notice} tone="warn" title="No VM can fail over automatically">${status.message}<//>`}
+    <${AwaitedHosts} status=${status} />
     <${FailedHosts} />
     <div class="stats">
       <${Stat} label="Protected VMs" value=${covered} detail="Would fail over now" />
@@ -128,7 +130,7 @@ function DisarmDialog({ onClose }) {
   return html`<${ChangeDialog} kind="ha.disarm" title="Disarm high availability" confirm="Disarm" danger dryRun plan=${plan}
     method="ClusterService/SetHaArmed" request=${{ disarm: true }} success="Disarmed high availability" onClose=${onClose}>
     <p class="muted">
-      Disarm the cluster before you work on the network or shut down several hosts. Begin the work when no host has armed VMs.
+      Disarm the cluster before you work on the network. Begin the work when no host has armed VMs.
     </p>
   <//>`;
 }

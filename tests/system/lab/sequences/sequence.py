@@ -58,6 +58,7 @@ LONG_KINDS: tuple[type[Step], ...] = (
     backup_operations.Drill,
     copies.LoseRootDisk,
     failures.ReturnToOldDisk,
+    failures.ShutDownHost,
     state_restore.RestoreState,
 )
 """The kinds that the short sequence omits, because they take too long for CI."""

@@ -685,8 +685,8 @@ options:
           - never
       autostart_order: &id064
         description:
-          - Start order after the host boots. VMs with a lower number start first, and VMs with the same
-            number start together.
+          - Start order after hosts boot. VMs with a lower number start first, also on other hosts, and
+            VMs with the same number start together.
           - The default for a new VM is V(0).
         type: int
       autostart_delay: &id065

@@ -94,7 +94,9 @@ status:
       description: Why no VM can fail over automatically. Empty if VMs can.
       type: str
     nodes:
-      description: The lease and the watchdog of each node. C(message) says why a node cannot be fenced.
+      description:
+        - The lease and the watchdog of each node. C(message) says why a node cannot be fenced.
+        - C(is_awaited) means that the host gets time to return, after its shutdown or an outage of the cluster.
       type: list
       elements: dict
       sample:
@@ -107,6 +109,7 @@ status:
           replica there.
         - C(failover_seconds) is the expected time until the guest starts. If that includes reading
           the whole replica or waiting for file locks, C(delay_reason) says why.
+        - While the VM's host is missing, C(wait_seconds) is the time that is left until the failover.
       type: list
       elements: dict
       sample:

@@ -68,6 +68,22 @@ class CutPower(Step):
 
 
 @dataclass(frozen=True)
+class ShutDownHost(CutPower):
+    """Power the host off in order, and boot it again. Its guests must start by themselves."""
+
+    def run(self, cluster: Cluster, model: Model) -> None:
+        host = cluster.host_of(self.vm)
+        cluster.avoid(host)
+        host.run("systemctl", "poweroff", "--no-block")
+
+        def problem() -> str:
+            return "still on" if host.init or " off " not in host.lab.status()[host.name] else ""
+
+        wait_resolved(problem, f"{host.name} is off")
+        _power_on(cluster, host)
+
+
+@dataclass(frozen=True)
 class FailOver(Step):
     """Cut the power, recover the VM from its replica or the shared pool, and boot the host."""
 
