@@ -192,6 +192,7 @@ MODULES = {
     'blixard_domain_info': {'name': {'type': 'str'}},
     'blixard_ha': {
         'state': {'type': 'str', 'required': True, 'choices': ['armed', 'disarmed']},
+        'end_wait': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
     },
