@@ -85,7 +85,10 @@ def test_guest_is_attached_to_its_recreated_bridge(env: LabEnvironment) -> None:
 def test_blocked_port_is_opened(env: LabEnvironment) -> None:
     env.first.run("nft", FIREWALL)
     problem = until_listed(env, "network_path_down", "network/backend")
-    assert problem.detail == "node1: no packets from node2, node3"
+    wait_until(  # the paths can reach the limit in different rounds
+        lambda: listed(env, problem.kind, problem.subject),
+        holds=lambda found: found.detail == "node1: no packets from node2, node3",
+    )
     assert "open UDP port 4789 on node1" in problem.remedy
     env.first.run("nft", "flush", "ruleset")
     until_cleared(env, problem)
