@@ -12,6 +12,8 @@ consistently while the guest writes. Finally the last backup is restored and com
 
 Each round also backs up the same changes to an encrypted store, and the two stores take turns to
 go first. Full backups into emptied stores are then compared in the same way.
+
+That is the case ``incremental``. `backup_aged` and `backup_large` describe the other cases.
 """
 
 from __future__ import annotations
@@ -22,11 +24,12 @@ import shutil
 import statistics
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.data_protection import backup_aged, backup_large
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
@@ -36,6 +39,7 @@ from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
 
+CASES = ("incremental", "aged", "large")
 MIB = 2**20
 NAME = "bench-backup"
 BASELINES = ("restic", "convert")
@@ -54,8 +58,23 @@ class Cost(NamedTuple):
     bytes: float
 
 
-def run(*, quick: bool, progress: Progress) -> Report:
+def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
     """Run the benchmark."""
+    runners = {"incremental": _run_incremental, "aged": backup_aged.run, "large": backup_large.run}
+    try:
+        reports = [runners[case](quick=quick, progress=progress) for case in cases]
+    except (BlixardError, DaemonFailed) as error:
+        raise CannotMeasure(str(error)) from error
+    return Report(
+        name="backup",
+        runs=reports[0].runs,
+        versions={tool: text for each in reports for tool, text in each.versions.items()},
+        results={name: value for each in reports for name, value in each.results.items()},
+        targets=tuple(target for each in reports for target in each.targets),
+    )
+
+
+def _run_incremental(*, quick: bool, progress: Progress) -> Report:
     runs, mebibytes = (3, 954) if quick else (3, 9537)
     try:
         versions = {
@@ -88,7 +107,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 remove_domains(daemon.data_dir)
     except OSError as error:
         raise CannotMeasure(f"{error.filename}: {error.strerror}") from error
-    except (BlixardError, DaemonFailed, subprocess.CalledProcessError) as error:
+    except subprocess.CalledProcessError as error:
         raise CannotMeasure(str(error)) from error
     results: dict[str, object] = {"disk_mib": mebibytes, "restore_seconds": restore_seconds}
     targets = []

@@ -16,6 +16,7 @@ Writing a backup proceeds as follows:
 5. The manifest is written last, so a backup appears only when it is complete.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
+`blixard.backups.cache` and `blixard.backups.references` keep jobs from reading old backups again.
 `blixard.backups.cipher` encrypts the stores that have a key. `blixard.backups.browser` reads single
 files from a backup, and `blixard.backups.extract` writes a backup to disk images.
 `blixard.backups.offsite` copies a store to an S3 bucket.

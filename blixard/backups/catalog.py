@@ -6,17 +6,20 @@ The manifest lists the backup's chunks of data, and several backups can share a 
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
+import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups import marks
+from blixard.backups.cache import CacheKey
 from blixard.backups.findings import add_finding, read_findings, remove_orphaned_findings
-from blixard.backups.manifest import BackupLabel, label_of
+from blixard.backups.manifest import BackupLabel, label_of, read_label
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.pruning import PruneResult
 from blixard.backups.store_handle import OpenStore
@@ -26,6 +29,9 @@ from blixard.model.recovery_point import PointVerdict
 from blixard.model.vm_backup import VmBackup
 from blixard.state.backup.findings import recorded_findings
 from blixard.state.cluster import ClusterState
+
+_BATCH_BACKUPS = 256
+_SUMMARY = msgspec.json.Decoder(VmBackup)
 
 
 class BackupListing(NamedTuple):
@@ -52,21 +58,50 @@ async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> t
 
     :raises BlixardError: if the store cannot be read.
     """
-    return (await find_backups(stores, store, lambda label: uuid in {"", label.uuid})).backups
+    async with stores.open_store(store) as handle:
+        listing = await handle.run(lambda store: read_backups(store, store.directory.labels(uuid)))
+    return listing.backups
+
+
+def start_second(name: str) -> str:
+    """Return the sortable time in a backup's ID, or in the file name of its manifest."""
+    return name[-24:-9]
+
+
+async def backups_in_batches(
+    stores: BackupStores, store: str, first_second: str
+) -> AsyncGenerator[BackupListing, None]:
+    """Read the backups from a `start_second` on. The backups of one second are in one batch.
+
+    :raises BlixardError: if the store cannot be read.
+    """
+    async with stores.open_store(store) as handle:
+        names = await handle.run(
+            lambda store: sorted(store.directory.manifest_names(), key=start_second)
+        )
+        start = bisect_left(names, first_second, key=start_second)
+        while batch := names[start : start + _BATCH_BACKUPS]:
+            end = bisect_right(names, start_second(batch[-1]), key=start_second)
+            labels = filter(None, map(read_label, names[start:end]))
+            yield await handle.run(partial(read_backups, labels=labels))
+            start = end
 
 
 class VerdictReader:
-    """Reads the verdicts of a store's backups. Blocking.
+    """Reads the verdicts of the backups with these labels. Blocking.
 
     Create the reader after listing the backups, so that no new backup lacks its findings.
 
     :param state: adds the findings that the store may not have yet.
     """
 
-    def __init__(self, store: OpenStore, state: ClusterState | None) -> None:
+    def __init__(
+        self, store: OpenStore, labels: Iterable[BackupLabel], state: ClusterState | None
+    ) -> None:
         self._directory, self._state = store.directory, state
         self._damaged = marks.damaged_backups(store.directory)
-        self._findings = read_findings(store.directory)
+        names = {label.file_name for label in labels}
+        self._findings = read_findings(store.directory, names.__contains__)
 
     def with_verdict(self, backup: VmBackup) -> VmBackup:
         """Return the backup with its `damage` and `verdict`."""
@@ -89,9 +124,10 @@ async def with_verdicts(
 
     :raises BlixardError: if the store cannot be read.
     """
+    labels = map(label_of, backups)
     async with stores.open_store(store) as handle:
         return await handle.run(
-            lambda opened: tuple(map(VerdictReader(opened, state).with_verdict, backups))
+            lambda opened: tuple(map(VerdictReader(opened, labels, state).with_verdict, backups))
         )
 
 
@@ -137,12 +173,18 @@ async def delete_backups(
 
     :raises BlixardError: if the store fails.
     """
-    async with stores.open_store(store) as handle:
-        manifest_bytes = await handle.run(
-            partial(_delete_manifests, labels=[label_of(backup) for backup in backups])
-        )
+    manifest_bytes = await delete_manifests(stores, backups, store=store)
     freed = await stores.prune(store)
     return freed._replace(freed_bytes=freed.freed_bytes + manifest_bytes)
+
+
+async def delete_manifests(stores: BackupStores, backups: Sequence[VmBackup], *, store: str) -> int:
+    """Delete backups, but leave their chunks to a later pruning. Return the bytes freed.
+
+    :raises BlixardError: if the store fails.
+    """
+    async with stores.open_store(store) as handle:
+        return await handle.run(partial(_delete_manifests, labels=list(map(label_of, backups))))
 
 
 def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
@@ -150,15 +192,24 @@ def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) ->
 
 
 def read_backups(store: OpenStore, labels: Iterable[BackupLabel]) -> BackupListing:
-    """Read the summaries of these backups. Blocking."""
-    backups, unreadable = [], {}
-    for label in labels:
+    """Return the summaries of these backups. Only new and modified manifests are read. Blocking."""
+    backups, unreadable, uncached = list[VmBackup](), {}, dict[BackupLabel, CacheKey]()
+    for label, stamp in store.directory.manifest_stamps(labels).items():
+        key = CacheKey(f"summary/{label.id}/{label.uuid}", {label: stamp})
         try:
-            backups.append(replace(store.directory.read_head(label).backup, store=store.name))
-        except FileNotFoundError:
-            continue  # deleted meanwhile
-        except CorruptDataError as error:
-            unreadable[label] = f"the manifest {error}"
+            backups.append(_SUMMARY.decode(store.cache.get(key) or b""))
+        except msgspec.DecodeError:  # no entry, or an entry of a later version
+            uncached[label] = key
+    for heads in store.directory.read_heads(list(uncached)):
+        entries = []
+        for label, head in heads.items():
+            if isinstance(head, CorruptDataError):
+                unreadable[label] = f"the manifest {head}"
+            else:
+                backups.append(head.backup)
+                entries.append((uncached[label], msgspec.json.encode(head.backup)))
+        store.cache.put(*entries)
+    backups = [replace(backup, store=store.name) for backup in backups]
     backups.sort(key=lambda backup: (backup.created_at_ms, backup.id))
     return BackupListing(tuple(backups), unreadable)
 

@@ -77,23 +77,40 @@ class ChunkStore:
         directory = self.directory
         self._damaged_packs = marks.damaged_packs(directory)
         marked = self._damaged_packs.union(*marks.retired_packs(directory).values())
-        # Read the index before listing the store. In the opposite order, a pack that another job
-        # adds between the two steps would be in the index but not in the list, and would look
-        # deleted.
-        indexed = self.index.packs()
+        # A pack that another job adds during the listing may be in the index but not in the list,
+        # and must not count as deleted.
+        last_id = self.index.last_pack_id()
         self.pack_sizes = directory.packs()
-        if gone := [pack for pack, size in indexed.items() if self.pack_sizes.get(pack) != size]:
+        unindexed, gone = dict(self.pack_sizes), []
+        for id_, pack, size in self.index.packs():
+            if unindexed.get(pack) == size:
+                del unindexed[pack]
+            elif id_ <= last_id:
+                gone.append(pack)
+        if gone:
             self.index.remove_packs(gone)
-        for pack, size in list(self.pack_sizes.items()):
-            if indexed.get(pack) != size:
-                try:
-                    self.index.add(pack, size, directory.read_pack_table(pack))
-                except FileNotFoundError:
-                    del self.pack_sizes[pack]
-                except CorruptDataError:
-                    marks.mark_pack_damaged(directory, pack)
-                    marked.add(pack)
-        self.intact_packs = self.pack_sizes.keys() - marked
+        for pack, size in unindexed.items():
+            try:
+                self.index.add(pack, size, directory.read_pack_table(pack))
+            except FileNotFoundError:
+                del self.pack_sizes[pack]
+            except CorruptDataError:
+                marks.mark_pack_damaged(directory, pack)
+                marked.add(pack)
+        del unindexed  # a dictionary keeps its memory when its items are deleted
+        self.intact_packs.clear()
+        self.intact_packs.update(self.pack_sizes)
+        self.intact_packs -= marked
+
+    def has_all_needed(self) -> bool:
+        """Return whether the intact packs have all needed chunks, by the index and their tables."""
+        packs = sorted(self.intact_packs)
+        try:
+            return self.index.has_all_needed(packs) and self.index.are_all_needed_in(
+                map(self.directory.read_pack_table, packs)
+            )
+        except (CorruptDataError, FileNotFoundError):
+            return False
 
     def ignore_packs_without_table(self) -> None:
         """Stop reading from packs whose table of chunks is damaged.

@@ -18,7 +18,8 @@ import errno
 import io
 import os
 import re
-from collections.abc import Callable, Iterable
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
@@ -41,7 +42,8 @@ PACK_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{6}")
 _MARKER_BYTES_MAX = 4096
 _INITIAL_READ_BYTES = 8192
 _MANIFEST_BYTES_MAX = 65 + manifest.HEAD_BYTES_MAX + manifest.BODY_BYTES_MAX
-_SIZES_BATCH = 64
+_SIZES_BATCH = 256
+_HEADS_BATCH = 64
 
 
 class _Marker(msgspec.Struct, omit_defaults=True):
@@ -93,14 +95,48 @@ class StoreDirectory:
         """Return the free space, or None if the file system does not report it."""
         return self.path.free_bytes()
 
-    def labels(self) -> list[BackupLabel]:
-        """Return the label (VM name, VM UUID and backup ID) of each backup, ordered by ID."""
-        parsed = (manifest.read_label(name) for name in self._backups.list_names())
-        return sorted(filter(None, parsed), key=lambda label: (label.id, label.uuid))
+    def manifest_names(self) -> list[str]:
+        """Return the names of the files in `backups`, which may include foreign files."""
+        return self._backups.list_names()
+
+    def labels(self, uuid: str = "") -> list[BackupLabel]:
+        """Return the labels of the backups of one VM or all VMs, ordered by backup ID."""
+        parsed = (manifest.read_label(name) for name in self.manifest_names() if uuid in name)
+        labels = (label for label in parsed if label and uuid in {"", label.uuid})
+        return sorted(labels, key=lambda label: (label.id, label.uuid))
 
     def manifest_path(self, label: BackupLabel) -> StorePath:
         """Return the path of a backup's manifest, whether or not it exists."""
         return self._backups / label.file_name
+
+    def manifest_stamps(self, labels: Iterable[BackupLabel]) -> dict[BackupLabel, str]:
+        """Return a text for each existing manifest that changes if the file is modified."""
+        stamps: dict[BackupLabel, str] = {}
+        for batch in self._batches(list(labels), _SIZES_BATCH):
+            found = self._backups.stamps([label.file_name for label in batch])
+            stamps |= {label: stamp for label, stamp in zip(batch, found, strict=True) if stamp}
+        return stamps
+
+    def read_heads(
+        self, labels: Sequence[BackupLabel]
+    ) -> Iterator[dict[BackupLabel, ManifestHead | CorruptDataError]]:
+        """Yield the heads of the existing manifests in batches. A bucket reads them in parallel."""
+        length = self.cipher.stored_manifest_bytes(_INITIAL_READ_BYTES)
+        for batch in self._batches(labels, _HEADS_BATCH):
+            heads: dict[BackupLabel, ManifestHead | CorruptDataError] = {}
+            starts = self._backups.read_starts([label.file_name for label in batch], length)
+            for label, (size, stored) in zip(batch, starts, strict=True):
+                with suppress(CorruptDataError):
+                    start = self.cipher.decrypt_manifest_start(stored)
+                    heads[label] = _decode_head(label, self.cipher, start, size)
+                    continue
+                try:  # a long head, or an error whose cause is still unknown
+                    heads[label] = self.read_head(label)
+                except CorruptDataError as error:
+                    heads[label] = error
+                except FileNotFoundError:
+                    continue
+            yield heads
 
     def read_head(self, label: BackupLabel) -> ManifestHead:
         """Read a manifest's head, which is the summary of the backup.
@@ -126,7 +162,9 @@ class StoreDirectory:
         for prefix in self._packs.list_names():
             if re.fullmatch("[0-9a-f]{2}", prefix):
                 self.heartbeat()
-                names += filter(PACK_NAME.fullmatch, (self._packs / prefix).list_names())
+                found = filter(PACK_NAME.fullmatch, (self._packs / prefix).list_names())
+                # A TiB has 32,768 packs, so concurrent jobs share the strings.
+                names += map(sys.intern, found)
         return sorted(names)
 
     def packs(self) -> dict[str, int]:
@@ -137,10 +175,8 @@ class StoreDirectory:
         """Return the sizes of the given packs. Missing packs are omitted."""
         sizes: dict[str, int] = {}
         for prefix, group in groupby(sorted(pack_names), key=lambda pack: pack[:2]):
-            names = list(group)
-            for start in range(0, len(names), _SIZES_BATCH):
-                self.heartbeat()
-                sizes |= (self._packs / prefix).sizes(names[start : start + _SIZES_BATCH])
+            for names in self._batches(list(group), _SIZES_BATCH):
+                sizes |= (self._packs / prefix).sizes(names)
         return sizes
 
     def read_pack_table(self, pack: str) -> list[PackEntry]:
@@ -172,6 +208,11 @@ class StoreDirectory:
             self.path.free_bytes()
             (self.path / MARKER).read(_MARKER_BYTES_MAX)
         raise CorruptDataError(f"cannot be read: {os.strerror(errno.EIO)}")
+
+    def _batches(self, items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+        for start in range(0, len(items), size):
+            self.heartbeat()
+            yield items[start : start + size]
 
     def _read(self, path: StorePath, parse: Callable[[StoreFile], T]) -> T:
         def read() -> T:
@@ -286,6 +327,10 @@ def _parse_head(label: BackupLabel, cipher: Cipher, file: StoreFile) -> Manifest
     start = read_start(_INITIAL_READ_BYTES)
     if start.count(b"\n") < 2:
         start = read_start(65 + manifest.HEAD_BYTES_MAX)
+    return _decode_head(label, cipher, start, file.size)
+
+
+def _decode_head(label: BackupLabel, cipher: Cipher, start: bytes, size: int) -> ManifestHead:
     lines = io.BytesIO(start)
     first, second = lines.readline(65), lines.readline(manifest.HEAD_BYTES_MAX)
-    return manifest.read_head(label, first, second, file.size if cipher is PLAIN else None, cipher)
+    return manifest.read_head(label, first, second, size if cipher is PLAIN else None, cipher)

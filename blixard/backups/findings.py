@@ -14,8 +14,9 @@ import hmac
 import re
 import time
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
+from functools import cache
 
 from blixard.backups.directory import StoreDirectory, ensure_directory
 from blixard.backups.manifest import BackupLabel, read_label
@@ -30,11 +31,17 @@ _DIRECTORY = "findings"
 _FILE = re.compile(rf"(.+)\.({'|'.join(FindingKind)})\.([0-9]{{1,15}})\.[0-9a-f]{{32}}")
 
 
-def read_findings(directory: StoreDirectory) -> Findings:
-    """Return the findings of all backups. Files with an unknown kind or a wrong tag are ignored."""
+def read_findings(
+    directory: StoreDirectory, is_wanted: Callable[[str], bool] = lambda manifest: True
+) -> Findings:
+    """Return the findings of backups. Files with an unknown kind or a wrong tag are ignored.
+
+    :param is_wanted: selects the backups by the file names of their manifests.
+    """
     findings: Findings = defaultdict(set)
     for name in (directory.path / _DIRECTORY).list_names():
-        if (match := _FILE.fullmatch(name)) and (label := read_label(match[1])):
+        match = is_wanted(name.rsplit(".", 3)[0]) and _FILE.fullmatch(name)
+        if match and (label := read_label(match[1])):
             finding = Finding(int(match[3]), FindingKind(match[2]))
             if hmac.compare_digest(name, _file_name(directory, label, finding)):
                 findings[label].add(finding)
@@ -55,9 +62,9 @@ def remove_orphaned_findings(directory: StoreDirectory, deleted: Collection[Back
 
     A finding that cannot be removed, for example because of object lock, waits for the next call.
     """
-    if not (findings := read_findings(directory)):
-        return
-    for label in findings.keys() - directory.labels():
+    existing = cache(lambda: set(directory.manifest_names()))
+    findings = read_findings(directory, lambda manifest: manifest not in existing())
+    for label in findings:
         for finding in findings[label]:
             directory.heartbeat()
             path = finding_path(directory, label, finding)

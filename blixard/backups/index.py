@@ -8,26 +8,45 @@ grow with the store. The index can be deleted without losing data.
 from __future__ import annotations
 
 import sqlite3
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from blixard.backups.packs import PackEntry
+from blixard.backups.packs import DIGEST_BYTES, PackEntry
 
-_SCHEMA = """
+_SETTINGS = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
 PRAGMA journal_size_limit = 16777216;
+"""
+_SCHEMA = """
+PRAGMA secure_delete = OFF;
 CREATE TABLE IF NOT EXISTS packs (
     id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE NOT NULL, size INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS pieces (
     digest BLOB, pack INTEGER, offset INTEGER, length INTEGER, compressed INTEGER,
     PRIMARY KEY (digest, pack)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS removed (pack INTEGER PRIMARY KEY);
+CREATE TEMP TABLE unsorted (digest BLOB);
 CREATE TEMP TABLE noted (digest BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TEMP TABLE chosen (pack INTEGER PRIMARY KEY);
 """
+_OFFSETS = """
+WITH RECURSIVE offsets (at) AS (
+    SELECT 0 WHERE length(:digests)
+    UNION ALL SELECT at + 32 FROM offsets WHERE at + 32 < length(:digests))
+"""
+"""Splits concatenated digests inside SQLite, which is several times as fast as binding each."""
+_QUEUE = "INSERT INTO unsorted SELECT substr(:digests, at + 1, 32) FROM offsets"
+_LOCATE = """
+SELECT (SELECT group_concat(name, ' ') FROM pieces CROSS JOIN packs ON id = pack
+        WHERE digest = substr(:digests, at + 1, 32)) AS names, group_concat(at, ' ')
+FROM offsets GROUP BY names
+"""
+_PACKS_PER_REMOVED_MIN = 8
 _QUERY_BATCH = 512
 _BUSY_SECONDS = 100.0
 _schema_lock = threading.Lock()
@@ -46,24 +65,25 @@ class ChunkIndex:
     """
 
     def __init__(self, path: Path | None, heartbeat: Callable[[], None]) -> None:
-        if path is not None:
-            path.parent.mkdir(mode=0o700, exist_ok=True)
-        self._db = sqlite3.connect(path or "", timeout=_BUSY_SECONDS)
+        self._db = connect(path, _SCHEMA)
         self._db.set_progress_handler(heartbeat, 1_000_000)
-        try:
-            with _schema_lock:
-                self._db.executescript(_SCHEMA)
-        except BaseException:
-            self._db.close()
-            raise
 
     def close(self) -> None:
         """Close the connection."""
         self._db.close()
 
-    def packs(self) -> dict[str, int]:
-        """Return the size of each indexed pack, by name."""
-        return dict(self._db.execute("SELECT name, size FROM packs"))
+    def last_pack_id(self) -> int:
+        """Return the ID of the pack that was added last. Later packs get higher IDs."""
+        return int(self._db.execute("SELECT max(id) FROM packs").fetchall()[0][0] or 0)
+
+    def packs(self) -> Iterator[tuple[int, str, int]]:
+        """Yield the ID, the name and the size of each indexed pack."""
+        return self._db.execute("SELECT id, name, size FROM packs")
+
+    def pack_size(self, pack: str) -> int | None:
+        """Return the size that a pack had when it was indexed."""
+        rows = self._db.execute("SELECT size FROM packs WHERE name = ?", [pack]).fetchall()
+        return rows[0][0] if rows else None
 
     def add(self, pack: str, size: int, entries: Iterable[PackEntry]) -> None:
         """Add a pack's table, unless another connection has already added it."""
@@ -74,10 +94,34 @@ class ChunkIndex:
                 self._db.executemany("INSERT OR IGNORE INTO pieces VALUES (?, ?, ?, ?, ?)", rows)
 
     def remove_packs(self, packs: Iterable[str]) -> None:
-        """Remove packs that no longer exist from the index."""
-        with self._db:
-            self._db.executemany("DELETE FROM packs WHERE name = ?", [(pack,) for pack in packs])
-            self._db.execute("DELETE FROM pieces WHERE pack NOT IN (SELECT id FROM packs)")
+        """Remove packs that no longer exist from the index.
+
+        Finding their chunks takes a scan of the whole index, which waits until many packs have been
+        removed. Queries ignore those chunks meanwhile.
+        """
+        with self._db as db:
+            names = [(pack,) for pack in packs]
+            db.executemany("INSERT INTO removed SELECT id FROM packs WHERE name = ?", names)
+            db.executemany("DELETE FROM packs WHERE name = ?", names)
+            counts = "SELECT (SELECT count(*) FROM removed), (SELECT count(*) FROM packs)"
+            ((removed, remaining),) = db.execute(counts).fetchall()
+            if removed * _PACKS_PER_REMOVED_MIN < remaining:
+                return
+            db.execute("DELETE FROM removed")
+        for first_byte in range(256):  # short transactions let other jobs write in between
+            with self._db:
+                self._db.execute(
+                    "DELETE FROM pieces WHERE digest BETWEEN ? AND ? "
+                    "AND pack NOT IN (SELECT id FROM packs)",
+                    (bytes([first_byte]), bytes([first_byte]) + b"\xff" * DIGEST_BYTES),
+                )
+
+    def locate(self, digests: bytes) -> dict[tuple[str, ...], list[int]]:
+        """Group concatenated digests by the packs that hold them, and return their offsets."""
+        return {
+            tuple(map(sys.intern, (names or "").split())): list(map(int, offsets.split()))
+            for names, offsets in self._db.execute(_OFFSETS + _LOCATE, {"digests": digests})
+        }
 
     def find(self, digests: Sequence[bytes]) -> Iterator[tuple[str, PackEntry]]:
         """Yield every pack and entry that holds one of these chunks."""
@@ -97,6 +141,22 @@ class ChunkIndex:
             rows = [(digest,) for digest in digests]
             self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)
 
+    @contextmanager
+    def marking_needed(self) -> Iterator[Callable[[bytes], None]]:
+        """Provide a function that takes concatenated digests, and mark them all at the end.
+
+        Sorting the digests first avoids a random disk access for each of them.
+        """
+
+        def queue(digests: bytes) -> None:
+            with self._db:
+                self._db.execute(_OFFSETS + _QUEUE, {"digests": digests})
+
+        yield queue
+        with self._db:
+            self._db.execute("INSERT OR IGNORE INTO noted SELECT digest FROM unsorted ORDER BY 1")
+            self._db.execute("DELETE FROM unsorted")
+
     def filter_needed(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the given digests that are marked as needed."""
         return {row[0] for row in self._query_digests("SELECT digest FROM noted", digests)}
@@ -107,13 +167,33 @@ class ChunkIndex:
         A chunk that is in several packs counts only in the pack whose name sorts first.
         """
         self._select_packs(packs)
-        return dict(
-            self._db.execute(
-                "SELECT first, sum(length) FROM (SELECT min(name) AS first, length FROM noted "
-                "CROSS JOIN pieces USING (digest) CROSS JOIN chosen USING (pack) "
-                "CROSS JOIN packs ON id = pack GROUP BY noted.digest) GROUP BY first"
-            )
+        rows = self._db.execute(
+            "SELECT first, sum(length) FROM (SELECT min(name) AS first, length FROM noted "
+            "CROSS JOIN pieces USING (digest) CROSS JOIN chosen USING (pack) "
+            "CROSS JOIN packs ON id = pack GROUP BY noted.digest) GROUP BY first"
         )
+        return {sys.intern(pack): size for pack, size in rows}
+
+    def indispensable_packs(self, kept: Iterable[str]) -> set[str]:
+        """Return the packs that have a needed chunk which none of the `kept` packs has."""
+        self._select_packs(kept)
+        rows = self._db.execute(
+            "SELECT DISTINCT name FROM noted CROSS JOIN pieces USING (digest) CROSS JOIN packs "
+            "ON id = pack WHERE NOT EXISTS (SELECT 1 FROM pieces AS other CROSS JOIN chosen "
+            "USING (pack) WHERE other.digest = noted.digest)"
+        )
+        return {row[0] for row in rows}
+
+    def are_all_needed_in(self, tables: Iterable[Iterable[PackEntry]]) -> bool:
+        """Return whether these tables have every needed chunk. The indexed packs play no part."""
+        with self._db:
+            self._db.execute("DELETE FROM unsorted")
+            for table in tables:
+                self._db.executemany("INSERT INTO unsorted VALUES (?)", (e[:1] for e in table))
+            query = "SELECT digest FROM noted EXCEPT SELECT digest FROM unsorted ORDER BY 1 LIMIT 1"
+            missing = self._db.execute(query).fetchall()
+            self._db.execute("DELETE FROM unsorted")
+        return not missing
 
     def has_all_needed(self, packs: Iterable[str]) -> bool:
         """Return whether these packs contain every chunk that is marked as needed."""
@@ -128,13 +208,27 @@ class ChunkIndex:
         with self._db:
             self._db.execute("DELETE FROM chosen")
             choose = "INSERT INTO chosen SELECT id FROM packs WHERE name = ?"
-            self._db.executemany(choose, [(pack,) for pack in packs])
+            self._db.executemany(choose, ((pack,) for pack in packs))
 
     def _query_digests(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
         for at in range(0, len(digests), _QUERY_BATCH):
             batch = digests[at : at + _QUERY_BATCH]
             query = f"{select} WHERE digest IN ({','.join('?' * len(batch))})"
             yield from self._db.execute(query, batch).fetchall()
+
+
+def connect(path: Path | None, schema: str) -> sqlite3.Connection:
+    """Open a database that several jobs share, or a temporary database if `path` is None."""
+    if path is not None:
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+    db = sqlite3.connect(path or "", timeout=_BUSY_SECONDS)
+    try:
+        with _schema_lock:
+            db.executescript(_SETTINGS + schema)
+    except BaseException:
+        db.close()
+        raise
+    return db
 
 
 def discard(path: Path) -> None:

@@ -80,12 +80,17 @@ def set_backup_damage(directory: StoreDirectory, label: BackupLabel, reason: str
 
 def retired_packs(directory: StoreDirectory) -> dict[str, set[str]]:
     """Return the retired packs, by the token of their mark."""
-    matches = (_RETIRED.fullmatch(name) for name in directory.work.list_names())
-    return {
-        match[1]: set(filter(PACK_NAME.fullmatch, _read_lines(directory.work / match[0]) or ()))
-        for match in matches
-        if match is not None
-    }
+    retired: dict[str, set[str]] = {}
+    has_vanished = True
+    # Pruning merges old marks, so the packs of a mark that has vanished may be in a new mark.
+    while has_vanished:
+        has_vanished = False
+        for match in map(_RETIRED.fullmatch, directory.work.list_names()):
+            if match is not None and match[1] not in retired:
+                lines = _read_lines(directory.work / match[0])
+                retired[match[1]] = set(filter(PACK_NAME.fullmatch, lines or ()))
+                has_vanished |= lines is None
+    return retired
 
 
 def retire(directory: StoreDirectory, lease: Lease, token: str, packs: Iterable[str]) -> None:

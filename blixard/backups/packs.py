@@ -22,6 +22,7 @@ from blixard.backups.cipher import Cipher
 
 MAGIC = b"BLXPACK1"
 CHUNK_BYTES = 64 << 10
+DIGEST_BYTES = 32
 PACK_BYTES = 32 << 20
 """A pack is closed when it reaches this size."""
 CHUNKS_MAX = 1 << 16

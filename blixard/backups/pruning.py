@@ -18,12 +18,13 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from blixard.backups import lease as leases
-from blixard.backups import manifest, marks
+from blixard.backups import marks
+from blixard.backups.cache import StoreCache
 from blixard.backups.chunks import ChunkStore
-from blixard.backups.directory import StoreDirectory
 from blixard.backups.lease import Lease, LeasePurpose
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.references import References
 
 NEEDED_PERCENT = 75
 """If less than this percentage of a pack is needed, its needed chunks move to a new pack."""
@@ -50,10 +51,10 @@ class _UnreadableBackupError(Exception):
 class Pruner:
     """One pruning run. The caller must hold a PRUNE lease, and no other job may hold one."""
 
-    def __init__(self, directory: StoreDirectory, chunks: ChunkStore, lease: Lease) -> None:
-        self._directory, self._chunks, self._lease = directory, chunks, lease
+    def __init__(self, chunks: ChunkStore, cache: StoreCache, lease: Lease) -> None:
+        self._directory, self._chunks, self._lease = chunks.directory, chunks, lease
         self._scanned_labels: set[BackupLabel] = set()
-        self._scanned_lists: set[str] = set()
+        self._references = References(chunks.directory, cache, chunks.read)
         self._removed_bytes = self._waiting_bytes = 0
         chunks.reserve_bytes = 0
 
@@ -84,20 +85,11 @@ class Pruner:
         # Rescan the packs after listing the backups. A backup's packs are written before its
         # manifest, so the rescan finds the packs of every listed backup.
         self._chunks.rescan()
-        for label in sorted(labels):
-            try:
-                for _, content in self._directory.read_manifest(label).body.contents():
-                    for name in set(content.lists.values()) - self._scanned_lists:
-                        digest = bytes.fromhex(name)
-                        referenced = manifest.referenced_chunks(self._chunks.get(digest))
-                        self._chunks.index.mark_needed([digest, *referenced])
-                        self._scanned_lists.add(name)
-            except FileNotFoundError:
-                continue  # deleted meanwhile
-            except CorruptDataError as error:
-                if self._directory.manifest_path(label).exists():
-                    raise _UnreadableBackupError(f"{label.id} of {label.name}") from error
-            self._scanned_labels.add(label)
+        with self._chunks.index.marking_needed() as mark:
+            walked = self._references.walk(labels, mark)
+        for label, error in walked.failed.items():
+            raise _UnreadableBackupError(f"{label.id} of {label.name}") from error
+        self._scanned_labels |= walked.complete
 
     def _plan_rounds(self, writers: Collection[str]) -> list[list[str]]:
         """Group the packs to remove into rounds, starting with packs that need no copying."""
@@ -106,12 +98,14 @@ class Pruner:
         retired = set[str]().union(*marks.retired_packs(self._directory).values())
         rounds: list[list[str]] = [[]]
         copied = _ROUND_BYTES
-        for pack in sorted(sizes.keys() - retired, key=lambda name: (needed.get(name, 0), name)):
-            needed_bytes = needed.get(pack, 0)
-            if leases.is_written_under(pack, writers) or (
-                needed_bytes and not self._should_repack(pack, needed_bytes)
-            ):
-                continue
+        unwanted = (
+            (needed.get(pack, 0), pack)
+            for pack in sizes
+            if pack not in retired
+            and (pack not in needed or self._should_repack(pack, needed[pack]))
+            and not leases.is_written_under(pack, writers)
+        )
+        for needed_bytes, pack in sorted(unwanted):
             if needed_bytes and copied >= _ROUND_BYTES:
                 rounds.append([])
                 copied = 0
@@ -168,7 +162,7 @@ class Pruner:
         except CorruptDataError:
             # The pack's table is damaged, so its contents are unknown. The pack can be removed only
             # if the intact packs have every needed chunk.
-            return chunks.index.has_all_needed(chunks.intact_packs)
+            return chunks.has_all_needed()
         needed = chunks.index.filter_needed([entry.digest for entry in entries])
         entries = [entry for entry in entries if entry.digest in needed]
         all_copied = True

@@ -19,6 +19,8 @@ from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
+_BATCH_BACKUPS = 8
+
 
 class SearchResult(NamedTuple):
     """The backups that were found, oldest first, with their verdicts.
@@ -57,11 +59,11 @@ async def search_stores(
 
     def read(store: OpenStore) -> None:
         labels = list(filter(predicate, store.directory.labels()))
-        verdicts = VerdictReader(store, state)
-        for label in reversed(labels):
-            listing = read_backups(store, [label])
+        verdicts = VerdictReader(store, labels, state)
+        for end in range(len(labels), 0, -_BATCH_BACKUPS):
+            listing = read_backups(store, labels[:end][-_BATCH_BACKUPS:])
             backups.extend([verdicts.with_verdict(backup) for backup in listing.backups])
-            if problem := listing.unreadable.get(label):
+            for label, problem in listing.unreadable.items():
                 unreadable.append(f"backup {label.id} in {store.name} is damaged: {problem}")
 
     async def search(name: str) -> None:

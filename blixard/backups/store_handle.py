@@ -25,6 +25,7 @@ import structlog
 
 from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
+from blixard.backups.cache import StoreCache
 from blixard.backups.chunks import ChunkStore, Publisher
 from blixard.backups.directory import MOUNT_ADVICE, StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
@@ -86,10 +87,11 @@ class OpenStore:
         self.key_error: str | None = None
         """Why the key does not open the store; '' if it does, and None if that is unknown."""
         self._stack = ExitStack()
-        # Do not use cached_property for these two. In Python 3.11, all instances share the
+        # Do not use cached_property for these. In Python 3.11, all instances share the
         # property's lock, so a store that hangs during opening would block every other store.
         self._directory: StoreDirectory | None = None
         self._chunks: ChunkStore | None = None
+        self._cache: StoreCache | None = None
         path.connection.on_progress = self.heartbeat_or_abort
 
     @property
@@ -116,6 +118,15 @@ class OpenStore:
             protects_packs = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
             return self.open_chunks(self.lease if protects_packs else None)
         return self._chunks
+
+    @property
+    def cache(self) -> StoreCache:
+        """What the node has read from the store before. A job without an index has no entries."""
+        if self._cache is None:
+            path = None if self.index_path is None else self.index_path.with_suffix(".cache")
+            self._cache = StoreCache(path, self.directory)
+            self._stack.callback(self._cache.close)
+        return self._cache
 
     def open_chunks(self, publisher: Publisher | None) -> ChunkStore:
         """Open `chunks`, which then writes its packs through `publisher`."""

@@ -273,6 +273,6 @@ def _try_prune(store: OpenStore) -> PruneResult | None:
     try:
         if lease.other_leases(LeasePurpose.PRUNE):
             return None
-        return Pruner(store.directory, store.chunks, lease).run()
+        return Pruner(store.chunks, store.cache, lease).run()
     finally:
         store.release_lease()

@@ -14,15 +14,15 @@ THREADS = 4
 def test_concurrent_backups_can_create_the_same_index(tmp_path: Path) -> None:
     barrier = threading.Barrier(THREADS)
 
-    def list_packs(path: Path) -> dict[str, int]:
+    def list_packs(path: Path) -> list[tuple[int, str, int]]:
         barrier.wait()
         index = ChunkIndex(path, lambda: None)
         try:
-            return index.packs()
+            return list(index.packs())
         finally:
             index.close()
 
     with ThreadPoolExecutor(THREADS) as pool:
         for attempt in range(50):
             paths = [tmp_path / f"{attempt}.db"] * THREADS
-            assert list(pool.map(list_packs, paths)) == [{}] * THREADS
+            assert list(pool.map(list_packs, paths)) == [[]] * THREADS

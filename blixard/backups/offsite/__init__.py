@@ -4,7 +4,8 @@ A bucket has the layout of a store, and its IO process (`blixard.backups.store_i
 like a directory. Listing, verifying and restoring therefore need no code for buckets. Only writing
 differs, because S3 has no rename with which a lease could fence a writer.
 
-Start with `copying`. `bucket` opens a bucket and writes objects, `pruning` deletes packs, and
-`cluster_state` stores backups of the cluster state. The design is explained in
+Start with `copying`. `bucket` opens a bucket and writes objects, `source` reads the store,
+`pruning` deletes packs, `last_check` tells whether anything has changed, and `cluster_state` stores
+backups of the cluster state. The design is explained in
 docs/development/decisions/114-off-site-copies.md.
 """

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
-from collections.abc import Iterable, Sequence
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 from blixard.backups import directory as files
 from blixard.backups.keys import load_cipher
@@ -51,12 +54,24 @@ class BucketWriter:
 
     :param lock_until: the Unix time until which objects are locked; 0 for no object lock.
     :param bytes_per_second: the rate limit; 0 for none.
+    :param known_locks: the earliest end of each object's lock, by file name. Nobody can shorten a
+        lock, so the writers of one bucket can share the mapping to save requests.
     """
 
-    def __init__(self, root: StorePath, lock_until: int = 0, bytes_per_second: int = 0) -> None:
+    def __init__(
+        self,
+        root: StorePath,
+        lock_until: int = 0,
+        bytes_per_second: int = 0,
+        known_locks: dict[str, int] | None = None,
+    ) -> None:
         self._root, self.lock_until, self._bytes_per_second = root, lock_until, bytes_per_second
         self.token = os.urandom(8).hex()
         self.uploaded_bytes = 0
+        self.known_locks = {} if known_locks is None else known_locks
+        now = time.time()
+        for name in [name for name, until in self.known_locks.items() if until < now]:
+            del self.known_locks[name]
 
     def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
         """Start an upload. The object exists after `wait`."""
@@ -69,23 +84,36 @@ class BucketWriter:
         """Wait until all uploads have succeeded."""
         self._root.sync()
 
-    def locks(self, paths: Iterable[StorePath]) -> list[int]:
-        """Return the Unix time at which the lock of each object ends; 0 if it has no lock."""
-        return self._call(Operation.LOCKS, paths)
+    def locks(self, paths: Iterable[StorePath], at_least: float = math.inf) -> list[int]:
+        """Return the Unix time at which the lock of each object ends; 0 if it has no lock.
+
+        :param at_least: the server is not asked about a lock that is known to last this long.
+        """
+        paths = list(paths)
+        for batch in self._batches_not_known_until(paths, at_least):
+            for path, until in zip(batch, self._call(Operation.LOCKS, batch), strict=True):
+                self.known_locks[path.name] = until
+        return [self.known_locks[path.name] for path in paths]
 
     def extend_locks(self, paths: Iterable[StorePath]) -> None:
         """Lock the objects until `lock_until`, unless their locks last longer."""
         if self.lock_until:
-            self._call(Operation.EXTEND_LOCKS, paths)
+            for batch in self._batches_not_known_until(paths, self.lock_until):
+                self._call(Operation.EXTEND_LOCKS, batch)
+                self.known_locks.update((path.name, self.lock_until) for path in batch)
 
-    def _call(self, operation: Operation, paths: Iterable[StorePath]) -> list[int]:
-        root, numbers = self._root, list[int]()
+    def _batches_not_known_until(
+        self, paths: Iterable[StorePath], until: float
+    ) -> Iterator[list[StorePath]]:
+        unknown = (path for path in paths if self.known_locks.get(path.name, -1) < until)
+        while batch := list(islice(unknown, _LOCKS_BATCH)):
+            yield batch
+
+    def _call(self, operation: Operation, paths: Iterable[StorePath]) -> Sequence[int]:
+        root = self._root
         keys = [bytes(path.location.relative_to(root.location)) for path in paths]
-        for start in range(0, len(keys), _LOCKS_BATCH):
-            batch = keys[start : start + _LOCKS_BATCH]
-            request = Request(operation, bytes(root.location), batch, numbers=[self.lock_until])
-            numbers += root.connection.call(request)[0].numbers
-        return numbers
+        request = Request(operation, bytes(root.location), keys, numbers=[self.lock_until])
+        return root.connection.call(request)[0].numbers
 
 
 def delete_unless_locked(path: StorePath) -> bool:

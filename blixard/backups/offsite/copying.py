@@ -9,19 +9,21 @@ which a copy of files would upload again. Two rules hold at every moment:
 
 from __future__ import annotations
 
-import sys
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
-from blixard.backups import manifest
-from blixard.backups.chunks import ChunkStore
+from blixard.backups import marks
 from blixard.backups.directory import MARKER
-from blixard.backups.manifest import BackupLabel
+from blixard.backups.manifest import BackupLabel, ManifestBody
 from blixard.backups.offsite.bucket import BucketWriter
-from blixard.backups.offsite.pruning import GRACE_SECONDS, block_list_names
-from blixard.backups.packs import CorruptDataError, StoredChunk
-from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.backups.offsite.pruning import GRACE_SECONDS
+from blixard.backups.offsite.source import Source
+from blixard.backups.packs import DIGEST_BYTES, CorruptDataError, StoredChunk
+from blixard.backups.references import References, added_chunks
+from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io.protocol import BucketError
 from blixard.model.errors import BlixardError, Code
 
@@ -32,22 +34,38 @@ of pruning, so that every pack that was usable at the scan still exists."""
 _ATTEMPTS = 3
 
 
-class BucketTarget:
-    """The bucket's side of one run. Every method blocks, and runs in the thread of the bucket.
+class CopiedBackup(NamedTuple):
+    """A backup whose chunks are all in some of `packs`, which are locked until `lock_until`."""
 
-    :param known_locks: when the lock of each pack ends, as far as earlier runs have found out.
-        The run updates the mapping.
+    label: BackupLabel
+    packs: tuple[str, ...]
+    lock_until: int
+
+
+class BackupCopier:
+    """Writes to the bucket for one run. Every method blocks, and runs in the bucket's thread.
+
+    Both stores must have the same key, because chunks are copied in their stored form.
+
+    :param last_copied: the backup of each VM that this node has copied last, by the VM's UUID. Only
+        the differences from that backup are looked up. The copier updates the mapping.
+    :param on_copied: called with the size of each batch of copied chunks.
     """
 
     def __init__(
-        self, bucket: OpenStore, writer: BucketWriter, known_locks: dict[str, int]
+        self,
+        bucket: OpenStore,
+        writer: BucketWriter,
+        source: Source,
+        last_copied: dict[str, CopiedBackup],
+        on_copied: Callable[[int], None],
     ) -> None:
-        self.directory, self.writer, self._known_locks = bucket.directory, writer, known_locks
+        self.directory, self.writer, self._source = bucket.directory, writer, source
+        self._last_copied, self._on_copied = last_copied, on_copied
         self._scanned_at = time.time()
         self.chunks = bucket.open_chunks(writer)
-        for pack in known_locks.keys() - self.chunks.pack_sizes.keys():
-            del known_locks[pack]
-        self._packs_by_list: dict[str, tuple[str, ...]] = {}
+        self.has_rescanned = False
+        self.references = References(self.directory, bucket.cache, self._read_lists)
 
     def lock_marker(self) -> None:
         """Lock the store's marker file, and thereby check that the bucket supports object lock."""
@@ -71,157 +89,155 @@ class BucketTarget:
         """Return the backups whose lock must be extended."""
         if not self.writer.lock_until:
             return []
-        locks = self.writer.locks(map(self.directory.manifest_path, labels))
+        locks = self.writer.locks(map(self.directory.manifest_path, labels), self.writer.lock_until)
         pairs = zip(labels, locks, strict=True)
         return [label for label, until in pairs if until < self.writer.lock_until]
 
-    def has_list(self, name: str) -> bool:
-        """Return whether this run has found a block list and all of its chunks in the bucket."""
-        return name in self._packs_by_list
-
-    def note_list(self, name: str, digests: Iterable[bytes]) -> None:
-        """Record the packs that hold a block list and its chunks.
-
-        :raises CorruptDataError: if a chunk is in no pack.
-        """
-        # A TiB has 65,536 block lists, so their entries share the packs' names.
-        self._packs_by_list[name] = tuple(map(sys.intern, self.chunks.packs_of(list(digests))))
-
-    def note_stored_backup(self, label: BackupLabel) -> list[str]:
-        """Record the packs of a backup from the bucket's own data, and return its block lists.
-
-        :raises CorruptDataError: if the backup is damaged.
-        """
-        lists = block_list_names(self.directory.read_manifest(label))
-        for name in lists:
-            if not self.has_list(name):
-                self.note_list(name, _with_referenced(self.chunks, name))
-        return lists
-
-    def commit(self, label: BackupLabel, lists: Iterable[str], new_manifest: bytes | None) -> bool:
-        """Lock a backup's packs, and then write or lock its manifest.
-
-        :returns: False if a pack is no longer usable, so that the chunks must be copied again.
-        """
-        packs = set[str]().union(*(self._packs_by_list[name] for name in lists))
-        self.chunks.flush()
-        self.writer.wait()
-        self._lock_packs(packs)
-        path = self.directory.manifest_path(label)
-        if new_manifest is None:
-            self.writer.extend_locks([path])
-            return True
-        if not self._are_still_usable(packs):
-            return False
-        self.writer.publish(path, [new_manifest])
-        self.writer.wait()
-        # The process may have been frozen between the check and the upload.
-        return self._are_still_usable(packs)
-
-    def _lock_packs(self, packs: set[str]) -> None:
-        until, known = self.writer.lock_until, self._known_locks
-        unlocked = sorted(pack for pack in packs if known.get(pack, 0) < until)
-        older = (pack for pack in unlocked if not pack.startswith(self.writer.token))
-        self.writer.extend_locks(map(self.directory.pack_path, older))
-        known.update(dict.fromkeys(unlocked, until))
-
-    def _are_still_usable(self, packs: set[str]) -> bool:
-        if abs(time.time() - self._scanned_at) >= _RESCAN_SECONDS:
-            self._scanned_at = time.time()
-            self.chunks.rescan()
-        if packs <= self.chunks.intact_packs:
-            return True
-        self._packs_by_list.clear()
-        return False
-
-
-class BackupCopier:
-    """Copies backups between two open stores. Each store works in its own thread.
-
-    Both stores must have the same key, because chunks are copied in their stored form.
-    """
-
-    def __init__(self, source: StoreHandle, bucket: StoreHandle, target: BucketTarget) -> None:
-        self._source, self._bucket, self._target = source, bucket, target
-
-    async def copy(self, label: BackupLabel, *, is_new: bool) -> bool:
-        """Upload the chunks of a backup that the bucket lacks, and lock the backup.
+    def copy(self, label: BackupLabel, *, is_new: bool) -> bool:
+        """Upload the chunks of a backup that no intact pack has, and lock the backup's packs.
 
         :param is_new: whether the bucket also lacks the manifest.
         :returns: False if the backup is not in the source store.
         :raises CorruptDataError: if the backup in the source store is damaged.
+        :raises SourceUnavailableError: if the source store fails.
         """
         try:
-            if (found := await self._source.run(partial(_read_backup, label=label))) is None:
+            if (found := self._source.run(partial(_read_backup, label=label))) is None:
                 return False
-            await self._copy(label, found[0], found[1] if is_new else None)
+            for _ in range(_ATTEMPTS):
+                if self._try_copy(label, found[0], found[1] if is_new else None):
+                    return True
         except CorruptDataError:
-            if await self._source.run(lambda store: store.directory.manifest_path(label).exists()):
+            if self._source.run(lambda store: store.directory.manifest_path(label).exists()):
                 raise
             return False  # deleted meanwhile
-        return True
-
-    async def extend_lock(self, label: BackupLabel) -> None:
-        """Extend the lock of a backup that is only in the bucket.
-
-        :raises CorruptDataError: if the backup is damaged.
-        """
-        target = self._target
-        await self._bucket.run(
-            lambda _: target.commit(label, target.note_stored_backup(label), None)
-        )
-
-    async def _copy(self, label: BackupLabel, lists: list[str], new_manifest: bytes | None) -> None:
-        target = self._target
-        for _ in range(_ATTEMPTS):
-            # Concurrent lists would be interleaved in the packs, and a restore would then download
-            # each pack several times. The uploads still overlap with the reads.
-            for name in lists:
-                if not target.has_list(name):
-                    await self._copy_list(name)
-            if await self._bucket.run(lambda _: target.commit(label, lists, new_manifest)):
-                return
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"another process keeps removing new packs from bucket {self._bucket.name}: let only "
+            f"another process keeps removing new packs from bucket {self.directory.name}: let only "
             "one cluster copy to each prefix of a bucket",
         )
 
-    async def _copy_list(self, name: str) -> None:
-        target = self._target
-        digests = await self._source.run(lambda store: _with_referenced(store.chunks, name))
-        missing = await self._bucket.run(lambda _: target.chunks.missing(digests))
+    def repair(self, labels: Iterable[BackupLabel]) -> dict[BackupLabel, CorruptDataError]:
+        """Upload the chunks that these backups have lost, and return the incomplete backups."""
+        damaged = marks.damaged_packs(self.directory)
+
+        def is_usable(pack: str) -> bool:
+            return pack in self.chunks.pack_sizes and pack not in damaged
+
+        walked = self.references.walk(labels, partial(self._replenish, set(), is_usable))
+        self._finish_packs(())
+        return walked.failed
+
+    def extend_locks(self, labels: Iterable[BackupLabel]) -> dict[BackupLabel, CorruptDataError]:
+        """Extend the locks of backups, and return the backups that are incomplete.
+
+        Chunks in retired packs are uploaded again if possible, so that those packs' locks can end.
+        """
+        packs: set[str] = set()
+        walked = self.references.walk(labels, partial(self._replenish, packs, self._is_intact))
+        self._finish_packs(packs)
+        self.writer.extend_locks(map(self.directory.manifest_path, walked.complete))
+        return walked.failed
+
+    def _try_copy(self, label: BackupLabel, body: ManifestBody, manifest: bytes | None) -> bool:
+        """Return False if a pack is no longer usable, so that its chunks must be copied again."""
+        base, packs = self._base_for(label)
+        for digests in added_chunks(body, base, self._source.read):
+            absent = self._note_packs(packs, self._is_intact, digests)
+            if not self._upload(absent, self._source.read_stored):
+                raise CorruptDataError("has chunks that are missing or damaged")
+            packs |= self.chunks.packs_of(absent)
+        self._finish_packs(packs)
+        if not self._are_still_usable(packs):
+            return False
+        if manifest is not None:
+            self.directory.heartbeat()
+            self.writer.publish(self.directory.manifest_path(label), [manifest])
+            self.writer.wait()
+        self._last_copied[label.uuid] = CopiedBackup(label, tuple(packs), self.writer.lock_until)
+        # The process may have been frozen between the check and the upload.
+        return self._are_still_usable(packs)
+
+    def _base_for(self, label: BackupLabel) -> tuple[ManifestBody | None, set[str]]:
+        base = self._last_copied.get(label.uuid)
+        # The new backup may not need all packs of the base, so their locks must not be extended.
+        if (
+            base is not None
+            and base.lock_until == self.writer.lock_until
+            and self.chunks.intact_packs.issuperset(base.packs)
+        ):
+            with suppress(CorruptDataError):
+                if found := self._source.run(partial(_read_backup, label=base.label)):
+                    return found[0], set(base.packs)
+        return None, set()
+
+    def _replenish(self, packs: set[str], is_usable: Callable[[str], bool], digests: bytes) -> None:
+        """Add the packs of the chunks to `packs`, after uploading what no usable pack has.
+
+        :raises CorruptDataError: if a chunk is neither in the source store nor in any pack.
+        """
+        if absent := self._note_packs(packs, is_usable, digests):
+            self._upload(absent, partial(self._source.read_if_present, self._source.read_stored))
+            packs |= self.chunks.packs_of(absent)
+
+    def _note_packs(
+        self, packs: set[str], is_usable: Callable[[str], bool], digests: bytes
+    ) -> list[bytes]:
+        """Add a usable pack for each chunk to `packs`, and return the chunks that have none."""
+        absent: list[int] = []
+        for holders, offsets in self.chunks.index.locate(digests).items():
+            if pack := min(filter(is_usable, holders), default=""):
+                packs.add(pack)
+            else:
+                absent += offsets
         # Keep the order of the disk, so that a restore reads each pack sequentially.
-        wanted = [digest for digest in dict.fromkeys(digests) if digest in missing]
+        return list(dict.fromkeys(digests[at : at + DIGEST_BYTES] for at in sorted(absent)))
+
+    def _upload(
+        self, digests: list[bytes], read: Callable[[list[bytes]], dict[bytes, StoredChunk]]
+    ) -> bool:
+        """Copy chunks from the source store, and return whether all of them could be read."""
+        missing = self.chunks.missing(digests)
+        wanted = [digest for digest in digests if digest in missing]
         for start in range(0, len(wanted), _BATCH_CHUNKS):
             batch = wanted[start : start + _BATCH_CHUNKS]
-            chunks = await self._source.run(partial(_read_chunks, digests=batch))
-            await self._bucket.run(partial(_add_chunks, target=target, chunks=chunks))
-        await self._bucket.run(lambda _: target.note_list(name, digests))
+            found = read(batch)
+            self.chunks.put_stored({digest: found[digest] for digest in batch if digest in found})
+            self._on_copied(sum(len(chunk.data) for chunk in found.values()))
+            missing.difference_update(found)
+        return not missing
+
+    def _read_lists(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Prefer the source store, whose block lists are identical and cost no download."""
+        found = self._source.read_if_present(self._source.read, digests)
+        if remaining := [digest for digest in digests if digest not in found]:
+            found |= self.chunks.read(remaining)
+        return found
+
+    def _finish_packs(self, packs: Iterable[str]) -> None:
+        """Complete the uploads, and lock those of `packs` that earlier runs have uploaded."""
+        self.chunks.flush()
+        self.writer.wait()
+        until, known = self.writer.lock_until, self.writer.known_locks
+        unlocked = [pack for pack in packs if known.get(pack, 0) < until]
+        known.update((pack, until) for pack in unlocked if pack.startswith(self.writer.token))
+        self.writer.extend_locks(map(self.directory.pack_path, sorted(unlocked)))
+
+    def _is_intact(self, pack: str) -> bool:
+        return pack in self.chunks.intact_packs
+
+    def _are_still_usable(self, packs: set[str]) -> bool:
+        if abs(time.time() - self._scanned_at) >= _RESCAN_SECONDS:
+            self._scanned_at, self.has_rescanned = time.time(), True
+            self.chunks.rescan()
+        return packs <= self.chunks.intact_packs
 
 
-def _read_backup(store: OpenStore, label: BackupLabel) -> tuple[list[str], bytes] | None:
-    """Return a backup's block lists and its manifest file."""
+def _read_backup(store: OpenStore, label: BackupLabel) -> tuple[ManifestBody, bytes] | None:
+    """Return the body of a backup's manifest, and the manifest's file."""
     try:
-        lists = block_list_names(store.directory.read_manifest(label))
+        body = store.directory.read_manifest(label).body
         with store.directory.manifest_path(label).open() as file:
-            stored = file.read(0, file.size)
+            return body, file.read(0, file.size)
     except FileNotFoundError:
         return None
-    return lists, stored
-
-
-def _with_referenced(chunks: ChunkStore, name: str) -> list[bytes]:
-    digest = bytes.fromhex(name)
-    return [digest, *manifest.referenced_chunks(chunks.get(digest))]
-
-
-def _read_chunks(store: OpenStore, digests: list[bytes]) -> dict[bytes, StoredChunk]:
-    chunks = store.chunks.read_stored(digests)
-    if len(chunks) < len(digests):
-        raise CorruptDataError("has chunks that are missing or damaged")
-    return {digest: chunks[digest] for digest in digests}
-
-
-def _add_chunks(_: OpenStore, target: BucketTarget, chunks: dict[bytes, StoredChunk]) -> None:
-    target.chunks.put_stored(chunks)

@@ -12,115 +12,129 @@ from __future__ import annotations
 
 import os
 import time
+from contextlib import suppress
 from typing import NamedTuple
 
-from blixard.backups import manifest, marks
+from blixard.backups import marks
 from blixard.backups.chunks import ChunkStore
-from blixard.backups.offsite.bucket import delete_unless_locked
+from blixard.backups.offsite.bucket import BucketWriter, delete_unless_locked
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.references import References
+from blixard.backups.store_io.path import StorePath
 from blixard.model.errors import BlixardError, Code
 
 GRACE_SECONDS = 86400.0
 UNUSED_BYTES_MIN = 1 << 20
 """A pack that is still needed is retired if more than half of it, and this much, is unused."""
-_BATCH_LISTS = 256
+OLD_MARKS_MAX = 4
+"""More marks of packs that are still needed are merged, because each job reads every mark."""
 
 
 class BucketPruneResult(NamedTuple):
-    """The size of the deleted packs, and whether every chunk of every backup is in some pack."""
+    """The size of the deleted packs, and whether every chunk of every backup is in some pack.
+
+    `next_at` is the Unix time at which a grace period or the lock of an unneeded pack ends.
+    """
 
     freed_bytes: int
     is_complete: bool
+    next_at: float | None
 
 
-def block_list_names(backup: manifest.Manifest) -> list[str]:
-    """Return the digests of a backup's block lists, in the order of its disks."""
-    contents = (content for _, content in backup.body.contents())
-    names = (name for content in contents for _, name in sorted(content.lists.items()))
-    return list(dict.fromkeys(names))
-
-
-def prune_bucket(chunks: ChunkStore) -> BucketPruneResult:
+def prune_bucket(
+    chunks: ChunkStore, references: References, writer: BucketWriter
+) -> BucketPruneResult:
     """Delete the retired packs whose grace period has ended, and retire further packs.
 
     :raises BlixardError: if a backup is unreadable, so that the needed chunks are unknown.
     """
-    directory = chunks.directory
-    retired = marks.retired_packs(directory)
+    retired = marks.retired_packs(chunks.directory)
     # Decide which grace periods have ended before listing the backups. Every manifest that uses
-    # one of those packs is then in the list, however long this run takes.
-    ended = [token for token in retired if _has_grace_ended(chunks, token)]
-    _mark_needed_chunks(chunks)
+    # one of those packs is then in the list, however long this run takes. The two clocks are close
+    # enough, because an S3 server refuses a client whose clock is wrong by more than 15 minutes.
+    ends = {token: _mark(chunks, token).lstat().st_mtime + GRACE_SECONDS for token in retired}
+    ended = {token: retired[token] for token in retired if ends[token] <= time.time()}
+    _mark_needed_chunks(chunks, references)
     is_complete = chunks.index.has_all_needed(chunks.pack_sizes)
-    freed_bytes = sum(_delete_retired(chunks, token, retired[token]) for token in ended)
+    freed_bytes, due = _delete_unneeded(chunks, writer, set[str]().union(*ended.values()))
+    due += (ends[token] for token in retired if token not in ended)
+    to_retire = _underused_packs(chunks).difference(*retired.values())
+    remaining = {token: packs & chunks.pack_sizes.keys() for token, packs in ended.items()}
+    if merges := sum(map(bool, remaining.values())) > OLD_MARKS_MAX:
+        to_retire.update(*remaining.values())
+    if to_retire:
+        _mark(chunks, os.urandom(8).hex()).create(["\n".join(sorted(to_retire)).encode()])
+        due.append(time.time() + GRACE_SECONDS)
+    for token, packs in remaining.items():
+        if merges or not packs:
+            _mark(chunks, token).unlink(missing_ok=True)
+    return BucketPruneResult(freed_bytes, is_complete, min(due, default=None))
+
+
+def _mark(chunks: ChunkStore, token: str) -> StorePath:
+    return chunks.directory.work / f"retired-{token}"
+
+
+def _underused_packs(chunks: ChunkStore) -> set[str]:
     needed = chunks.index.needed_bytes(chunks.intact_packs)
-    if unused := [
+    return {
         pack
-        for pack in sorted(chunks.pack_sizes.keys() - set[str]().union(*retired.values()))
-        if pack not in needed
-        or chunks.pack_sizes[pack] - needed[pack] > max(needed[pack], UNUSED_BYTES_MIN)
-    ]:
-        mark = directory.work / f"retired-{os.urandom(8).hex()}"
-        mark.create(["\n".join(unused).encode()])
-    return BucketPruneResult(freed_bytes, is_complete)
+        for pack, size in chunks.pack_sizes.items()
+        if pack not in needed or size - needed[pack] > max(needed[pack], UNUSED_BYTES_MIN)
+    }
 
 
-def _has_grace_ended(chunks: ChunkStore, token: str) -> bool:
-    # The two clocks are close enough, because an S3 server refuses the requests of a client whose
-    # clock is wrong by more than 15 minutes.
-    retired_at = (chunks.directory.work / f"retired-{token}").lstat().st_mtime
-    return time.time() - retired_at >= GRACE_SECONDS
-
-
-def _mark_needed_chunks(chunks: ChunkStore) -> None:
+def _mark_needed_chunks(chunks: ChunkStore, references: References) -> None:
     labels = chunks.directory.labels()
     chunks.rescan()  # after the listing, so that it finds the packs of every listed backup
-    scanned: set[str] = set()
-    for label in labels:
-        try:
-            names = block_list_names(chunks.directory.read_manifest(label))
-            _mark_lists(chunks, [bytes.fromhex(name) for name in names if name not in scanned])
-        except FileNotFoundError:
-            continue  # deleted meanwhile
-        except CorruptDataError as error:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION,
-                f"cannot free space while backup {label.id} of {label.name} is unreadable, because "
-                "the chunks that it needs are unknown: check it with 'blixard vm backup verify "
-                f"--store {chunks.directory.name}', and delete it if the next run cannot repair it",
-            ) from error
-        scanned.update(names)
+    with chunks.index.marking_needed() as mark:
+        unreadable = references.walk(labels, mark).failed
+    for label, error in unreadable.items():
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"cannot free space while backup {label.id} of {label.name} is unreadable, because "
+            "the chunks that it needs are unknown: check it with 'blixard vm backup verify "
+            f"--store {chunks.directory.name}', and delete it if the next run cannot repair it",
+        ) from error
 
 
-def _mark_lists(chunks: ChunkStore, digests: list[bytes]) -> None:
-    for start in range(0, len(digests), _BATCH_LISTS):
-        batch = digests[start : start + _BATCH_LISTS]
-        block_lists = chunks.read(batch)
-        if len(block_lists) < len(batch):
-            raise CorruptDataError("has chunks that are missing or damaged")
-        for digest, block_list in block_lists.items():
-            chunks.index.mark_needed([digest, *manifest.referenced_chunks(block_list)])
-
-
-def _delete_retired(chunks: ChunkStore, token: str, packs: set[str]) -> int:
-    directory, freed_bytes = chunks.directory, 0
-    damaged = marks.damaged_packs(directory)
-    for pack in sorted(packs & chunks.pack_sizes.keys()):
-        if _is_unneeded(chunks, pack) and delete_unless_locked(directory.pack_path(pack)):
+def _delete_unneeded(
+    chunks: ChunkStore, writer: BucketWriter, retired: set[str]
+) -> tuple[int, list[float]]:
+    """Return the bytes freed, and when the locks of the other unneeded packs end."""
+    directory, freed_bytes, lock_ends = chunks.directory, 0, list[float]()
+    if not retired:
+        return freed_bytes, lock_ends
+    indispensable = chunks.index.indispensable_packs(chunks.intact_packs)
+    packs = sorted((retired & chunks.pack_sizes.keys()) - indispensable - chunks.intact_packs)
+    damaged, now = marks.damaged_packs(directory), time.time()
+    for pack, until in zip(packs, writer.locks(map(directory.pack_path, packs), now), strict=True):
+        if until > now:
+            lock_ends.append(until)
+        elif not _is_unneeded(chunks, pack):
+            continue
+        elif delete_unless_locked(directory.pack_path(pack)):
             freed_bytes += chunks.pack_sizes.pop(pack)
             if pack in damaged:
                 marks.damage_path(directory, pack).unlink(missing_ok=True)
-    if packs.isdisjoint(chunks.pack_sizes):
-        (directory.work / f"retired-{token}").unlink(missing_ok=True)
-    return freed_bytes
+        else:  # a lock in governance mode, whose end is not reported
+            lock_ends.append(now + GRACE_SECONDS)
+    return freed_bytes, lock_ends
 
 
 def _is_unneeded(chunks: ChunkStore, pack: str) -> bool:
-    """Return whether the intact packs have every needed chunk of a retired pack."""
+    """Return whether the intact packs have every needed chunk of a retired pack.
+
+    The index only says where to look. The tables in the bucket decide.
+    """
     try:
         entries = chunks.directory.read_pack_table(pack)
     except FileNotFoundError:
         return True
     except CorruptDataError:  # the pack's content is unknown
-        return chunks.index.has_all_needed(chunks.intact_packs)
-    return not chunks.missing(list(chunks.index.filter_needed([entry.digest for entry in entries])))
+        return chunks.has_all_needed()
+    needed = chunks.index.filter_needed([entry.digest for entry in entries])
+    with suppress(CorruptDataError, FileNotFoundError):
+        for other in chunks.packs_of(list(needed)) & chunks.intact_packs:
+            needed -= {entry.digest for entry in chunks.directory.read_pack_table(other)}
+    return not needed

@@ -26,6 +26,8 @@ _READS = frozenset(
         Operation.LIST,
         Operation.LSTAT,
         Operation.SIZES,
+        Operation.STAMPS,
+        Operation.READ_STARTS,
         Operation.FREE_BYTES,
         Operation.OPEN,
         Operation.READ,
@@ -135,6 +137,17 @@ class StorePath:
         """Return the sizes of these entries of a directory. Missing entries are omitted."""
         sizes = self._call(Operation.SIZES, names).numbers
         return {name: size for name, size in zip(names, sizes, strict=True) if size >= 0}
+
+    def stamps(self, names: Sequence[str]) -> list[str]:
+        """Return a text for each entry that changes when the entry does; '' if it is missing."""
+        return [stamp.decode() for stamp in self._call(Operation.STAMPS, names).names]
+
+    def read_starts(self, names: Sequence[str], length: int) -> list[tuple[int, bytes]]:
+        """Return the size and the first bytes of each entry; (0, b'') if it cannot be read."""
+        encoded = [os.fsencode(name) for name in names]
+        request = Request(Operation.READ_STARTS, bytes(self.location), encoded, numbers=[length])
+        reply, _ = self.connection.call(request)
+        return list(zip(reply.numbers, reply.names, strict=True))
 
     def lstat(self) -> Stat:
         """Return the file's status without following a symbolic link."""

@@ -40,6 +40,8 @@ class Operation(IntEnum):
     LIST = auto()
     LSTAT = auto()
     SIZES = auto()
+    STAMPS = auto()
+    READ_STARTS = auto()
     FREE_BYTES = auto()
     OPEN = auto()
     READ = auto()

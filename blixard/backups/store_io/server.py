@@ -60,6 +60,11 @@ def _execute(
             return Reply([len(part) for part in data]), data
         case Operation.OPEN:
             return Reply(_open(path, open_files)), []
+        case Operation.STAMPS:
+            return Reply(names=[_stamp(request.path + b"/" + name) for name in request.names]), []
+        case Operation.READ_STARTS:
+            starts = [_start(path / os.fsdecode(name), *request.numbers) for name in request.names]
+            return Reply([size for size, _ in starts], [start for _, start in starts]), []
         case Operation.CLOSE:
             open_files.remove(request.handle)
             os.close(request.handle)
@@ -77,9 +82,9 @@ def _execute(
 def _execute_query(request: Request, path: Path) -> Reply:
     match request.operation:
         case Operation.LIST:
-            return Reply(names=[os.fsencode(entry.name) for entry in path.iterdir()])
+            return Reply(names=os.listdir(request.path))  # noqa: PTH208 - several times as fast
         case Operation.SIZES:
-            return Reply([_size(path / os.fsdecode(name)) for name in request.names])
+            return Reply([_size(request.path + b"/" + name) for name in request.names])
         case Operation.LSTAT:
             status = path.lstat()
             return Reply([status.st_size, int(status.st_mtime), status.st_mode])
@@ -105,11 +110,30 @@ def _execute_change(request: Request, path: Path) -> None:
             _sync(path)
 
 
-def _size(path: Path) -> int:
+def _size(path: bytes) -> int:
     try:
-        return path.lstat().st_size
+        return os.lstat(path).st_size
     except FileNotFoundError:
         return -1
+
+
+def _stamp(path: bytes) -> bytes:
+    try:
+        status = os.lstat(path)
+    except FileNotFoundError:
+        return b""
+    return b"%d/%d/%d" % (status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+
+
+def _start(path: Path, length: int) -> tuple[int, bytes]:
+    with suppress(OSError):
+        if opened := _open(path, set()):
+            fd, size = opened
+            try:
+                return size, os.pread(fd, length, 0)
+            finally:
+                os.close(fd)
+    return 0, b""
 
 
 def _open(path: Path, open_files: set[int]) -> Sequence[int]:

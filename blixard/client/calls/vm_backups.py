@@ -118,7 +118,7 @@ class VmBackupCalls(Calls):
             reply = await self._unary(request, r.ListVmBackupsReply)
             backups += reply.backups
             if not (token := reply.next_page_token):
-                return tuple(backups)
+                return tuple(sorted(backups, key=lambda backup: (backup.created_at_ms, backup.id)))
 
     async def list_recovery_points(
         self, name: str, *, node: str = "", timeout_seconds: int = 0

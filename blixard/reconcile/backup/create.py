@@ -170,7 +170,8 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
             retired_packs = await handle.run(lambda opened: marks.retired_packs(opened.directory))
         # Pruning marks unused pack files as retired, but deletes them only after the backups that
         # were running at that time have ended. This backup may be one of those, so prune again.
-        if retired_packs and not ports.state().restore_pause:
+        # A schedule does that once, after its last backup.
+        if retired_packs and not backup.schedule and not ports.state().restore_pause:
             await stores.prune(store, tries=1)
     except BlixardError as error:
         _log.warning(
@@ -483,7 +484,7 @@ def _find_previous(
     """
     directory = store.directory
     heads: list[VmBackup] = []
-    for label in reversed([label for label in directory.labels() if label.uuid == uuid]):
+    for label in reversed(directory.labels(uuid)):
         # IDs sort by the time of the request, but only to the second. The newest backup is
         # therefore among the last few, though not necessarily the last.
         if len(heads) < 8 or label.id == backup_id:
@@ -509,7 +510,7 @@ def _count_damaged(store: OpenStore, uuid: str) -> int:
     health = read_health(store.directory)
     if not health.damaged_packs and all(label.uuid != uuid for label in health.damaged_backups):
         return 0
-    labels = [label for label in store.directory.labels() if label.uuid == uuid]
+    labels = store.directory.labels(uuid)
     assessor = DamageAssessor(store.chunks)
     return sum(bool(assessor.check(label)) for label in labels)
 

@@ -124,7 +124,7 @@ class OffsiteLoop:
         name = record.spec.name
         memory = self._memories.setdefault(name, BucketMemory())
         try:
-            result = await run_offsite_copy(self._ports, record.spec, memory)
+            result = await run_offsite_copy(self._ports, record.spec, memory, lambda *_: None)
         except BlixardError as error:
             _log.warning("off-site copy failed", bucket=name, error=error.message)
             return EndOffsiteRun(name=name, number=number, message=error.message[:MESSAGE_MAX])

@@ -10,29 +10,32 @@ from blixard.backups.catalog import read_backups
 from blixard.backups.findings import finding_path, read_findings
 from blixard.backups.manifest import BackupLabel, label_of
 from blixard.backups.offsite.bucket import BucketWriter
+from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
 from blixard.model.backup_findings import Finding, verdict_of
 from blixard.model.schedule import Retention
+from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup.offsite import retained_ids, time_of
 from blixard.state.backup.findings import awaits_drill, drill_findings
 from blixard.state.cluster import ClusterState
 
 
 class BackupOrigin(NamedTuple):
-    """The cluster that took a backup, and when."""
+    """The cluster that took a backup, when, and how much data the backup added to its store."""
 
     cluster_id: str
     at_ms: int
+    written_bytes: int
 
 
 class BucketRetention:
-    """The retention of one off-site run. The methods that take a store block.
+    """The retention of one off-site run. The methods that take a store block."""
 
-    :param origins: a cache that outlives the run, because each entry costs a request.
-    """
-
-    def __init__(self, keep: Retention, origins: dict[BackupLabel, BackupOrigin]) -> None:
-        self._keep, self._origins = keep, origins
+    def __init__(self, keep: Retention) -> None:
+        self._keep = keep
+        self._origins: dict[BackupLabel, BackupOrigin] = {}
+        self.unreadable: set[BackupLabel] = set()
+        """The backups whose manifest in the bucket is damaged."""
         self._findings: dict[BackupLabel, set[Finding]] = {}
         self._uploaded: dict[BackupLabel, set[Finding]] = {}
 
@@ -43,8 +46,8 @@ class BucketRetention:
             self._add(label, (finding for finding in findings if finding.applies_to_copies))
 
     def read_bucket(self, bucket: OpenStore, labels: Collection[BackupLabel]) -> None:
-        """Read the remaining origins, and the findings, from the bucket."""
-        self._read_origins(bucket, labels)
+        """Read the origins of these backups, and the findings, from the bucket."""
+        self.unreadable = self._read_origins(bucket, labels)
         self._uploaded = read_findings(bucket.directory)
         for label, findings in self._uploaded.items():
             self._add(label, findings)
@@ -75,6 +78,26 @@ class BucketRetention:
             for finding in self._uploaded.get(label, ())
         )
 
+    def estimated_bytes(self, labels: Iterable[BackupLabel]) -> int:
+        """Return roughly how much data a copy of these backups uploads."""
+        return sum(self._origins[label].written_bytes for label in labels if label in self._origins)
+
+    def confirmed_tenants(
+        self, bucket: OpenStore, labels: Iterable[BackupLabel]
+    ) -> dict[BackupLabel, str]:
+        """Read manifests from the bucket instead of the cache, and return their tenants.
+
+        A backup whose manifest is gone or damaged is added to `unreadable`, and has the tenant ''.
+        """
+        tenants = dict.fromkeys(labels, "")
+        for heads in bucket.directory.read_heads(list(tenants)):
+            for label, head in heads.items():
+                if not isinstance(head, CorruptDataError):
+                    tenants[label] = head.backup.tenant
+                    self._add_origin(head.backup)
+        self.unreadable.update(label for label, tenant in tenants.items() if not tenant)
+        return tenants
+
     def cluster_of(self, label: BackupLabel) -> str:
         """Return the ID of the cluster that took a backup; '' if its manifest is unreadable."""
         origin = self._origins.get(label)
@@ -86,8 +109,9 @@ class BucketRetention:
         damaged: Collection[BackupLabel],
         state: ClusterState,
         now_ms: int,
+        keep: Retention | None = None,
     ) -> set[BackupLabel]:
-        """Return the backups that the rules keep.
+        """Return the backups that the copy's rules keep, or else the rules `keep`.
 
         Two clusters can have VMs with one UUID, whose backups must not displace each other.
         """
@@ -98,9 +122,9 @@ class BucketRetention:
         for (_, uuid), group in groups.items():
             ids = retained_ids(
                 (label.id for label in group),
-                self._keep,
+                keep or self._keep,
                 now_ms,
-                {label.id for label in group if label in damaged},
+                {label.id for label in group if label in damaged or label in self.unreadable},
                 self._times_of_ties(group),
                 verdicts={label.id: verdict_of(self._findings.get(label, ())) for label in group},
                 awaits_drill=awaits_drill(state, uuid),
@@ -114,9 +138,16 @@ class BucketRetention:
         tied = (label for label in group if counts[time_of(label.id)] > 1)
         return {label.id: self._origins[label].at_ms for label in tied if label in self._origins}
 
-    def _read_origins(self, store: OpenStore, labels: Collection[BackupLabel]) -> None:
-        for backup in read_backups(store, set(labels) - self._origins.keys()).backups:
-            self._origins[label_of(backup)] = BackupOrigin(backup.cluster_id, backup.created_at_ms)
+    def _read_origins(self, store: OpenStore, labels: Collection[BackupLabel]) -> set[BackupLabel]:
+        """Return the backups whose manifest is unreadable."""
+        listing = read_backups(store, labels)
+        for backup in listing.backups:
+            self._add_origin(backup)
+        return set(listing.unreadable)
+
+    def _add_origin(self, backup: VmBackup) -> None:
+        origin = BackupOrigin(backup.cluster_id, backup.created_at_ms, backup.written_bytes)
+        self._origins[label_of(backup)] = origin
 
     def _add(self, label: BackupLabel, findings: Iterable[Finding]) -> None:
         self._findings.setdefault(label, set()).update(findings)

@@ -1,40 +1,56 @@
-"""Performs one run of an off-site copy: copy and lock, then apply the retention, then prune.
+"""Performs one run of an off-site copy: repair, copy, lock, apply the retention, and prune.
 
 Every step can be repeated, so a run that was interrupted needs no recovery. The next run reuses
 the packs that were already uploaded.
+
+Without the source store, the bucket may be the only copy. The run then still extends the locks, and
+deletes no backup.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from blixard.aiokit.blocking import in_thread
+from msgspec.structs import replace
+
 from blixard.backups import marks
 from blixard.backups.findings import remove_orphaned_findings
 from blixard.backups.health import read_health
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.offsite import cluster_state
 from blixard.backups.offsite.bucket import BucketWriter, delete_unless_locked
-from blixard.backups.offsite.copying import BackupCopier, BucketTarget
+from blixard.backups.offsite.copying import BackupCopier, CopiedBackup
+from blixard.backups.offsite.last_check import (
+    LastCheck,
+    fingerprint,
+    read_last_check,
+    save_last_check,
+)
 from blixard.backups.offsite.pruning import prune_bucket
+from blixard.backups.offsite.source import Source, SourceUnavailableError
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.images.blobs.verify import ProgressListener
 from blixard.model.errors import BlixardError, Code
 from blixard.model.offsite import OffsiteCopySpec, OffsiteResult
 from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.schedule import Retention
 from blixard.model.vm_backup import IDS_MAX, backup_id
 from blixard.model.volume import MIB
-from blixard.reconcile.backup.offsite_retention import BackupOrigin, BucketRetention
+from blixard.reconcile.backup.offsite_retention import BucketRetention
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.scheduler.backup.offsite import lock_until, retained_ids
 from blixard.state.nodes.state_backup import pack
 
 PRUNE_INTERVAL_MS = 6 * 3_600_000
-"""The minimum time between two prunings of a bucket, each of which reads all block lists."""
+"""The minimum time between two prunings of a bucket, each of which goes through its index."""
+_BEST = Retention(last=1)
+"""Keeps only the newest backup, the last good backup and the last backup that passed a drill."""
 
 
 @dataclass
@@ -42,13 +58,12 @@ class BucketMemory:
     """What a node remembers of its earlier runs, only to save requests."""
 
     store_id: str = ""
-    pack_locks: dict[str, int] = field(default_factory=dict)
-    pruned_at_ms: int = 0
-    origins: dict[BackupLabel, BackupOrigin] = field(default_factory=dict)
+    locks: dict[str, int] = field(default_factory=dict)
+    last_copied: dict[str, CopiedBackup] = field(default_factory=dict)
 
 
 async def run_offsite_copy(
-    ports: BackupPorts, spec: OffsiteCopySpec, memory: BucketMemory
+    ports: BackupPorts, spec: OffsiteCopySpec, memory: BucketMemory, progress: ProgressListener
 ) -> OffsiteResult:
     """Bring a bucket up to date with its store.
 
@@ -60,32 +75,22 @@ async def run_offsite_copy(
             Code.FAILED_PRECONDITION,
             f"node {ports.node} has no bucket {spec.name}: add it to the setting backup.buckets",
         )
-    async with (
-        stores.open_store(stores.resolve_directory(spec.store)) as source,
-        stores.open_store(spec.name) as bucket,
-    ):
-        source_key = await source.run(lambda store: store.directory.cipher.key_id)
-        bucket_key = await bucket.run(lambda store: store.directory.cipher.key_id)
-        if problem := key_problem(spec, source_key, bucket_key):
-            raise BlixardError(Code.FAILED_PRECONDITION, problem)
-        # List the backups before scanning the packs, so that the scan finds all of their chunks.
-        available = await source.run(_intact_labels)
-        stored = await bucket.run(lambda store: set(store.directory.labels()))
-        memory.origins = {
-            label: memory.origins[label] for label in memory.origins.keys() & (available | stored)
-        }
-        retention = BucketRetention(spec.keep, memory.origins)
-        await source.run(partial(retention.read_source, labels=available))
-        await bucket.run(partial(retention.read_bucket, labels=stored))
-        retention.add_drills(ports.state(), spec.name)
-        until = lock_until(spec.lock_days, ports.now_ms())
-        target = await bucket.run(partial(_open_target, spec=spec, until=until, memory=memory))
-        copier = BackupCopier(source, bucket, target)
-        run = _Run(ports, spec, bucket, target, copier, stored, retention)
-        result = await run.perform(available, memory)
+    async with AsyncExitStack() as stack:
+        bucket = await stack.enter_async_context(stores.open_store(spec.name))
+        directory = await bucket.run(lambda store: store.directory)
+        try:
+            name = stores.resolve_directory(spec.store)
+            handle = await stack.enter_async_context(stores.open_store(name))
+            source_key = await handle.run(lambda store: store.directory.cipher.key_id)
+            problem = key_problem(spec, source_key, directory.cipher.key_id)
+            source = Source(problem or handle, directory.heartbeat)
+        except BlixardError as error:
+            source = Source(error.message, directory.heartbeat)
+        run = await bucket.run(partial(_Run, ports, spec, memory, source, progress=progress))
+        result = await run.perform(bucket)
         stores.health[spec.name] = await bucket.run(lambda store: read_health(store.directory))
-    if run.problems:
-        raise BlixardError(Code.FAILED_PRECONDITION, "; ".join(run.problems))
+    if problems := run.problems():
+        raise BlixardError(Code.FAILED_PRECONDITION, "; ".join(problems))
     return result
 
 
@@ -109,111 +114,155 @@ def key_problem(spec: OffsiteCopySpec, source_key: str, bucket_key: str) -> str:
 
 
 class _Run:
+    """One run. The constructor and the synchronous steps block, and run in the bucket's thread."""
+
     def __init__(
         self,
         ports: BackupPorts,
         spec: OffsiteCopySpec,
-        bucket: StoreHandle,
-        target: BucketTarget,
-        copier: BackupCopier,
-        stored: set[BackupLabel],
-        retention: BucketRetention,
+        memory: BucketMemory,
+        source: Source,
+        bucket: OpenStore,
+        *,
+        progress: ProgressListener,
     ) -> None:
-        self._ports, self._spec, self._bucket = ports, spec, bucket
-        self._target, self._copier, self._stored = target, copier, stored
-        self._retention = retention
-        self.problems: list[str] = []
+        self._ports, self._spec, self._source, self._progress = ports, spec, source, progress
+        self._bucket, self._directory = bucket, bucket.directory
+        self._retention = BucketRetention(spec.keep)
+        # List the backups before scanning the packs, so that the scan finds all of their chunks.
+        self._available: set[BackupLabel] = set()
+        with suppress(SourceUnavailableError):
+            self._available = source.run(_intact_labels)
+            source.run(partial(self._retention.read_source, labels=self._available))
+        self._stored = set(self._directory.labels())
+        self._retention.read_bucket(bucket, self._stored)
+        self._retention.add_drills(ports.state(), spec.name)
+        self._damaged = marks.damaged_backups(self._directory) & self._stored
+        if memory.store_id != self._directory.id:  # the bucket file names another bucket
+            memory.store_id, memory.locks, memory.last_copied = self._directory.id, {}, {}
+        until = lock_until(spec.lock_days, ports.now_ms())
+        self._writer = BucketWriter(bucket.path, until, spec.rate_mib * MIB, memory.locks)
+        self._copier = BackupCopier(bucket, self._writer, source, memory.last_copied, self._report)
+        self._copier.lock_marker()
+        self._last_check = read_last_check(bucket.cache)
+        self._incomplete: dict[BackupLabel, CorruptDataError] = {}
+        self._problems: list[str] = []
+        self._copied_bytes = self._estimated_bytes = 0
 
-    async def perform(self, available: set[BackupLabel], memory: BucketMemory) -> OffsiteResult:
-        if self._spec.cluster_state:
-            await self._back_up_state()
-        damaged = await self._bucket.run(lambda store: marks.damaged_backups(store.directory))
-        wanted = self._retained(available | self._stored, damaged - available)
-        existing = wanted & self._stored
-        # Findings go first, so that a bad backup never appears in the bucket as a good backup.
-        await self._upload_findings(wanted | self._stored)
-        # Copy the newest backups first, because they matter most if the run is cut short.
-        for label in sorted(wanted - existing, key=lambda label: label.id, reverse=True):
-            await self._copy(label)
-        copied_count = len((wanted - existing) & self._stored)
-        short = await self._bucket.run(lambda _: self._target.with_short_lock(existing))
-        writer = self._target.writer
-        await self._bucket.run(partial(self._retention.lock_findings, writer=writer, labels=short))
-        for label in sorted({*short, *(existing & damaged & available)}):
-            await self._renew(label, is_damaged=label in damaged)
-        # A drill may have ended while the backups were being copied.
-        self._retention.add_drills(self._ports.state(), self._spec.name)
-        await self._upload_findings(self._stored)
-        deleted_count = await self._delete_expired()
-        freed_bytes = await self._prune(memory)
+    async def perform(self, handle: StoreHandle) -> OffsiteResult:
+        copied_count = await handle.run(lambda _: self._copy_and_lock())
+        deleted_count = freed_bytes = 0
+        if not self._source.problem:
+            deleted_count = await self._delete_expired(handle)
+            freed_bytes = await handle.run(lambda _: self._prune(has_deleted=bool(deleted_count)))
+        self._progress(self._writer.uploaded_bytes, self._writer.uploaded_bytes)
         return OffsiteResult(
             backups=len(self._stored),
             copied_backups=copied_count,
             deleted_backups=deleted_count,
-            uploaded_bytes=writer.uploaded_bytes,
+            uploaded_bytes=self._writer.uploaded_bytes,
             freed_bytes=freed_bytes,
-            locked_until_ms=writer.lock_until * 1000,
+            locked_until_ms=self._writer.lock_until * 1000,
         )
 
-    async def _upload_findings(self, labels: set[BackupLabel]) -> None:
-        upload = partial(self._retention.upload_findings, writer=self._target.writer, labels=labels)
-        await self._bucket.run(upload)
+    def problems(self) -> list[str]:
+        """Return what the run has failed to do."""
+        problems = [self._source.problem] if self._source.problem else []
+        if problems and self._writer.lock_until:
+            when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(self._writer.lock_until))
+            problems.append(f"the kept backups in the bucket are locked until {when}")
+        problems += (
+            _damage_problem(label, self._spec.name, error)
+            for label, error in self._incomplete.items()
+            if label in self._stored
+        )
+        return problems + self._problems
 
-    async def _back_up_state(self) -> None:
+    def _copy_and_lock(self) -> int:
+        """Return the number of copied backups."""
+        if self._spec.cluster_state and self._directory.cipher.key_id:
+            self._back_up_state()
+        if self._last_check.fingerprint != self._fingerprint():
+            self._last_check = LastCheck(pruned_at_ms=self._last_check.pruned_at_ms)
+            self._note_incomplete(self._copier.repair(self._stored))
+        wanted = self._retained(self._available | self._stored, self._damaged - self._available)
+        existing, new = wanted & self._stored, wanted - self._stored
+        self._estimated_bytes = self._copied_bytes + self._retention.estimated_bytes(new)
+        # Findings go first, so that a bad backup never appears in the bucket as a good backup.
+        self._retention.upload_findings(self._bucket, self._writer, wanted | self._stored)
+        with suppress(SourceUnavailableError):
+            # Copy the newest backups first, because they matter most if the run is cut short.
+            for label in sorted(new, key=lambda label: label.id, reverse=True):
+                self._copy(label)
+            for label in sorted(existing & self._damaged & self._available):
+                self._copy_again(label)
+        # A backup that could not be copied does not displace the backups that the bucket has.
+        self._renew_locks(self._retained(self._stored, self._damaged), new)
+        # A drill may have ended while the backups were being copied.
+        self._retention.add_drills(self._ports.state(), self._spec.name)
+        self._retention.upload_findings(self._bucket, self._writer, self._stored)
+        return len(new & self._stored)
+
+    def _back_up_state(self) -> None:
         state, now_ms = self._ports.state(), self._ports.now_ms()
-        content = await in_thread(partial(pack, state))
-        label = cluster_state.StateBackupLabel(
-            state.cluster_id, backup_id(now_ms, self._target.writer.token)
-        )
+        directory, writer = self._directory, self._writer
+        label = cluster_state.StateBackupLabel(state.cluster_id, backup_id(now_ms, writer.token))
+        cluster_state.write_state_backup(directory, writer, label, pack(state))
+        # The backups of another cluster may be all that is left of that cluster.
+        paths = {
+            other.id: cluster_state.state_backup_path(directory, other)
+            for other in cluster_state.list_state_backups(directory)
+            if other.cluster_id == label.cluster_id
+        }
+        kept = retained_ids(paths, self._spec.keep, now_ms) | {label.id}
+        writer.extend_locks(path for id_, path in paths.items() if id_ in kept)
+        if self._source.problem:
+            return
+        expired = [path for id_, path in paths.items() if id_ not in kept]
+        for path, until in zip(expired, writer.locks(expired, time.time()), strict=True):
+            if until <= time.time():
+                delete_unless_locked(path)
 
-        def write(store: OpenStore) -> None:
-            directory, writer = store.directory, self._target.writer
-            cluster_state.write_state_backup(directory, writer, label, content)
-            # The backups of another cluster may be all that is left of that cluster.
-            paths = {
-                other.id: cluster_state.state_backup_path(directory, other)
-                for other in cluster_state.list_state_backups(directory)
-                if other.cluster_id == label.cluster_id
-            }
-            kept = retained_ids(paths, self._spec.keep, now_ms) | {label.id}
-            writer.extend_locks(path for id_, path in paths.items() if id_ in kept)
-            expired = [path for id_, path in paths.items() if id_ not in kept]
-            for path, until in zip(expired, writer.locks(expired), strict=True):
-                if until <= time.time():
-                    delete_unless_locked(path)
-
-        await self._bucket.run(write)
-
-    async def _copy(self, label: BackupLabel) -> None:
+    def _copy(self, label: BackupLabel) -> None:
         try:
-            if await self._copier.copy(label, is_new=True):
+            if self._copier.copy(label, is_new=True):
                 self._stored.add(label)
         except CorruptDataError as error:
-            self._note_damage(label, self._spec.store, error)
+            self._problems.append(_damage_problem(label, self._spec.store, error))
 
-    async def _renew(self, label: BackupLabel, *, is_damaged: bool) -> None:
-        """Extend the lock of a stored backup, and repair it if the source store still has it."""
+    def _copy_again(self, label: BackupLabel) -> None:
+        """Repair a backup that is marked as damaged, and remove its mark."""
         try:
-            is_complete = await self._copier.copy(label, is_new=False)
-        except CorruptDataError:
-            is_complete = False
-        try:
-            if not is_complete:
-                await self._copier.extend_lock(label)
-            elif is_damaged:
-                await self._bucket.run(partial(_clear_damage, label=label))
+            if self._copier.copy(label, is_new=False):
+                self._directory.read_manifest(label)  # raises if the damage is in the manifest
+                marks.set_backup_damage(self._directory, label, "")
+                self._damaged.remove(label)
+                self._incomplete.pop(label, None)
         except CorruptDataError as error:
-            self._note_damage(label, self._spec.name, error)
+            self._incomplete[label] = error
 
-    def _note_damage(self, label: BackupLabel, store: str, error: CorruptDataError) -> None:
-        self.problems.append(
-            f"backup {label.id} of {label.name} in {store} {error}: run 'blixard vm backup verify "
-            f"--store {store}', and delete the backup if it stays damaged"
-        )
+    def _renew_locks(self, kept: set[BackupLabel], new: set[BackupLabel]) -> None:
+        if short := self._copier.with_short_lock(kept - new):
+            self._retention.lock_findings(self._bucket, self._writer, short)
+            # Pass all kept backups of each VM, whose differences are already cached.
+            uuids = {label.uuid for label in short}
+            self._note_incomplete(self._copier.extend_locks(b for b in kept if b.uuid in uuids))
 
-    async def _delete_expired(self) -> int:
+    def _note_incomplete(self, errors: dict[BackupLabel, CorruptDataError]) -> None:
+        """Mark backups as damaged, so that they displace no intact backup."""
+        self._incomplete |= errors
+        for label in errors.keys() - self._damaged:
+            marks.set_backup_damage(self._directory, label, f"the backup {errors[label]}")
+            self._damaged.add(label)
+
+    def _report(self, copied_bytes: int) -> None:
+        self._copied_bytes += copied_bytes
+        is_known = self._copied_bytes <= self._estimated_bytes
+        self._progress(self._copied_bytes, self._estimated_bytes if is_known else None)
+
+    async def _delete_expired(self, handle: StoreHandle) -> int:
         """Delete the backups that are neither kept nor locked, and return their number."""
-        deletable = await self._bucket.run(self._find_deletable)
+        deletable = await handle.run(self._find_deletable)
         deleted: set[BackupLabel] = set()
         for (name, tenant), labels in sorted(deletable.items()):
             for start in range(0, len(labels), IDS_MAX):
@@ -227,81 +276,77 @@ class _Run:
                 )
                 # The proposal also proves that this node is still part of the quorum.
                 raise_if_refused(await self._ports.propose(note))
-                deleted |= await self._bucket.run(partial(_delete_manifests, labels=batch))
+                deleted |= await handle.run(partial(_delete_manifests, labels=batch))
         if deleted:
             self._stored -= deleted
-            await self._bucket.run(lambda store: remove_orphaned_findings(store.directory, deleted))
+            await handle.run(lambda store: remove_orphaned_findings(store.directory, deleted))
         return len(deleted)
 
     def _find_deletable(self, store: OpenStore) -> dict[tuple[str, str], list[BackupLabel]]:
         """Return the expired backups without a lock, by VM name and tenant. Blocking."""
-        damaged = marks.damaged_backups(store.directory)
+        damaged = marks.damaged_backups(store.directory) | self._damaged
+        tenants: dict[BackupLabel, str] = {}
+        cluster_id, now = self._ports.state().cluster_id, time.time()
         # The backups of another cluster may be all that is left of that cluster.
-        cluster_id = self._ports.state().cluster_id
         owned = {each for each in self._stored if self._retention.cluster_of(each) == cluster_id}
         expired = sorted(owned - self._retained(owned, damaged))
-        locks = self._target.writer.locks(map(store.directory.manifest_path, expired))
-        unlocked = {
-            each for each, until in zip(expired, locks, strict=True) if until <= time.time()
-        }
-        # An unreadable manifest must not displace a readable one.
+        locks = self._writer.locks(map(store.directory.manifest_path, expired), now)
+        unlocked = {each for each, until in zip(expired, locks, strict=True) if until <= now}
+        # Do not rely on the cache for the backups to delete, or for the best backups that remain.
         uuids = {label.uuid for label in unlocked}
-        related = unlocked.union(
-            label for label in owned.difference(expired) if label.uuid in uuids
-        )
-        tenants = {label: _read_tenant(store, label) for label in related}
-        damaged |= {label for label, tenant in tenants.items() if tenant is None}
+        related = {label for label in owned if label.uuid in uuids}
+        while unread := (unlocked | self._retained(related, damaged, _BEST)) - tenants.keys():
+            tenants |= self._retention.confirmed_tenants(store, unread)
         deletable: dict[tuple[str, str], list[BackupLabel]] = {}
-        for label in sorted(unlocked - self._retained(owned, damaged)):
-            deletable.setdefault((label.name, tenants[label] or ""), []).append(label)
+        for label in sorted(unlocked - self._retained(related, damaged)):
+            if self._retention.cluster_of(label) == cluster_id:
+                deletable.setdefault((label.name, tenants[label]), []).append(label)
         return deletable
 
-    async def _prune(self, memory: BucketMemory) -> int:
-        now_ms = self._ports.now_ms()
-        if abs(now_ms - memory.pruned_at_ms) < PRUNE_INTERVAL_MS:
-            return 0
-        pruned = await self._bucket.run(lambda store: prune_bucket(store.chunks))
-        if pruned.is_complete:
-            memory.pruned_at_ms = now_ms
-        else:
-            self.problems.append(
-                f"packs are missing from bucket {self._spec.name}: run 'blixard vm backup verify "
-                f"--store {self._spec.name}', so that the next run repairs the affected backups, "
-                "and delete the backups that stay damaged"
+    def _prune(self, *, has_deleted: bool) -> int:
+        """Prune the bucket if that can free or retire a pack, and record the bucket's content."""
+        check, chunks, now_ms = self._last_check, self._copier.chunks, self._ports.now_ms()
+        # New packs may hold the last needed chunks of a retired or damaged pack.
+        has_marked_packs = len(chunks.intact_packs) < len(chunks.pack_sizes)
+        if has_deleted or (chunks.written_bytes and (has_marked_packs or self._problems)):
+            check = replace(check, prune_at=0.0)
+        # A later scan may have missed a pack that the first scan has seen.
+        is_complete, freed_bytes = not self._copier.has_rescanned, 0
+        has_work = check.prune_at is not None and check.prune_at <= time.time()
+        if has_work and abs(now_ms - check.pruned_at_ms) >= PRUNE_INTERVAL_MS:
+            freed_bytes, is_complete, next_at = prune_bucket(
+                chunks, self._copier.references, self._writer
             )
-        return pruned.freed_bytes
+            check = LastCheck(prune_at=next_at, pruned_at_ms=now_ms)
+            if not is_complete and not self._incomplete:
+                self._note_incomplete(self._copier.repair(self._stored))
+        is_complete &= self._stored.isdisjoint(self._incomplete)
+        check = replace(check, fingerprint=self._fingerprint() if is_complete else "")
+        save_last_check(self._bucket.cache, check)
+        return freed_bytes
+
+    def _fingerprint(self) -> str:
+        return fingerprint(self._stored - self._retention.unreadable, self._copier.chunks)
 
     def _retained(
-        self, labels: Iterable[BackupLabel], damaged: Collection[BackupLabel]
+        self,
+        labels: Iterable[BackupLabel],
+        damaged: Collection[BackupLabel],
+        keep: Retention | None = None,
     ) -> set[BackupLabel]:
-        return self._retention.retained(labels, damaged, self._ports.state(), self._ports.now_ms())
+        ports = self._ports
+        return self._retention.retained(labels, damaged, ports.state(), ports.now_ms(), keep)
 
 
-def _open_target(
-    store: OpenStore, spec: OffsiteCopySpec, until: int, memory: BucketMemory
-) -> BucketTarget:
-    if memory.store_id != store.directory.id:  # the bucket file names another bucket
-        memory.store_id, memory.pack_locks, memory.pruned_at_ms = store.directory.id, {}, 0
-    writer = BucketWriter(store.path, until, spec.rate_mib * MIB)
-    target = BucketTarget(store, writer, memory.pack_locks)
-    target.lock_marker()
-    return target
+def _damage_problem(label: BackupLabel, store: str, error: CorruptDataError) -> str:
+    return (
+        f"backup {label.id} of {label.name} in {store} {error}: run 'blixard vm backup verify "
+        f"--store {store}', and delete the backup if it stays damaged"
+    )
 
 
 def _intact_labels(store: OpenStore) -> set[BackupLabel]:
     return set(store.directory.labels()) - marks.damaged_backups(store.directory)
-
-
-def _clear_damage(store: OpenStore, label: BackupLabel) -> None:
-    store.directory.read_manifest(label)  # raises if the damage is in the manifest
-    marks.set_backup_damage(store.directory, label, "")
-
-
-def _read_tenant(store: OpenStore, label: BackupLabel) -> str | None:
-    try:
-        return store.directory.read_head(label).backup.tenant
-    except (CorruptDataError, FileNotFoundError):
-        return None
 
 
 def _delete_manifests(store: OpenStore, labels: Iterable[BackupLabel]) -> set[BackupLabel]:

@@ -26,7 +26,7 @@ USAGE_TIMEOUT_SECONDS = 5.0
 """How long a quota query waits for the stores before it reports the usage as unknown."""
 
 ExpiryPredictor = Callable[[Sequence[VmBackup]], Collection[str]]
-"""Takes a store's backups, and returns the IDs that retention deletes after the next backup."""
+"""Takes a VM's backups, and returns the IDs that retention deletes after the next backup."""
 
 _backups_in_progress: WeakKeyDictionary[BackupStores, list[VmBackup]] = WeakKeyDictionary()
 """The backups that passed the quota check and are still running. No store lists them yet."""
@@ -71,7 +71,8 @@ async def within_quota(
         if all(backup.id != backup_id for backup in stored):
             expiring_ids: Collection[str] = ()
             if expiring is not None:
-                judged = await with_verdicts(ports.stores, stored, store=new.store, state=state)
+                own = [backup for backup in stored if backup.uuid == vm.uuid]
+                judged = await with_verdicts(ports.stores, own, store=new.store, state=state)
                 expiring_ids = expiring(judged)
             counted = {
                 backup.id: backup for backup in (*earlier, *stored) if backup.id not in expiring_ids

@@ -5,6 +5,9 @@ VM's node finds the attempt that has no result yet, checks whether its backup ex
 the result.
 
 A run is the record of a schedule's latest backup attempt for one VM.
+
+Expired backups are deleted after each VM's backup. Pruning concerns the whole store, so it follows
+only the last backup that is due.
 """
 
 from __future__ import annotations
@@ -59,6 +62,15 @@ def _internal_errors_translated() -> Iterator[None]:
         ) from error
 
 
+async def _error_of(work: Coroutine[Any, Any, None]) -> str:
+    try:
+        with _internal_errors_translated():
+            await work
+    except BlixardError as error:
+        return error.message
+    return ""
+
+
 class ScheduleLoop:
     """Runs until closed.
 
@@ -81,6 +93,10 @@ class ScheduleLoop:
         self._wakeup = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._running: dict[str, asyncio.Task[None]] = {}
+        self._writing: dict[str, str] = {}
+        """The store of each VM whose backup or retention is running, by UUID."""
+        self._since_pruning: dict[str, set[tuple[str, str]]] = {}
+        """For each store, the schedule and the VM of each attempt since the last pruning."""
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started and the backend must be open."""
@@ -137,6 +153,7 @@ class ScheduleLoop:
     def _start_task(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
         def on_done(_: object) -> None:
             del self._running[uuid]
+            self._writing.pop(uuid, None)
             self._wakeup.set()
 
         self._running[uuid] = spawn(work, name="scheduled backup", on_failure=self._on_failure)
@@ -144,6 +161,7 @@ class ScheduleLoop:
 
     async def _attempt_backup(self, due_backup: DueBackup) -> None:
         schedule, uuid = due_backup.schedule, due_backup.vm.uuid
+        self._writing[uuid] = schedule.spec.store
         begin = BeginRun(
             schedule=schedule.name,
             uuid=uuid,
@@ -163,6 +181,9 @@ class ScheduleLoop:
             with _internal_errors_translated():
                 warnings = await self._backups.take(schedule, uuid, backup)
         except BlixardError as error:
+            # A full store may hold backups that were deleted before this daemon started.
+            is_full = error.code is Code.RESOURCE_EXHAUSTED and error.field == "store"
+            await self._free_space(schedule, uuid, force=is_full)
             await self._end_run(run, "", error.message)
         else:
             await self._end_run(run, backup, *warnings, await self._prune(schedule, uuid))
@@ -190,12 +211,29 @@ class ScheduleLoop:
 
     async def _prune(self, schedule: ScheduleRecord, uuid: str) -> str:
         """Remove expired backups. Return an error message, or '' on success."""
-        try:
-            with _internal_errors_translated():
-                await self._backups.prune(schedule.name, uuid)
-        except BlixardError as error:
-            return f"failed to prune older backups: {error.message}"
-        return ""
+        retention_error = await _error_of(self._backups.delete_expired(schedule.name, uuid))
+        pruning_error = await self._free_space(schedule, uuid)
+        error = retention_error or pruning_error
+        return error and f"failed to prune older backups: {error}"
+
+    async def _free_space(self, schedule: ScheduleRecord, uuid: str, *, force: bool = False) -> str:
+        """Prune the store unless more backups follow. Return an error message, or ''."""
+        store = schedule.spec.store
+        self._writing.pop(uuid, None)
+        attempts = self._since_pruning.setdefault(store, set())
+        # If the backups take longer than the schedule's interval, some backup is always due.
+        if (schedule.name, uuid) not in attempts and self._has_more_backups(store):
+            attempts.add((schedule.name, uuid))
+            return ""
+        attempts.clear()
+        return await _error_of(self._backups.free_space(schedule, force=force))
+
+    def _has_more_backups(self, store: str) -> bool:
+        ports, now_ms = self._ports, self._ports.now_ms()
+        return store in self._writing.values() or any(
+            due.schedule.spec.store == store and due.earliest_start_ms <= now_ms
+            for due in next_backups_on(ports.state(), ports.node, now_ms, zone_or_utc)
+        )
 
     async def _end_run(self, run: RunRecord, backup: str, *messages: str) -> None:
         message = "; ".join(filter(None, messages))[:MESSAGE_MAX]

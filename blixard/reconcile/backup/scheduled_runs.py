@@ -8,7 +8,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
+from blixard.backups import marks
+from blixard.backups.catalog import delete_manifests, list_backups, with_verdicts
+from blixard.backups.completeness import complete_backups
 from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
@@ -19,7 +21,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointVerdict
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import VmRecord
-from blixard.model.schedule import ScheduleRecord
+from blixard.model.schedule import Retention, ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.backup_operation import backup_record, run_backup
 from blixard.reconcile.backup.create import BackupResult
@@ -41,11 +43,13 @@ from blixard.state.backup.findings import awaits_drill
 class ScheduledBackups:
     """Performs a schedule's actions for the VMs of this node.
 
-    Each method acts on the VM with the given UUID, and raises BlixardError on failure.
+    Each method raises BlixardError on failure.
     """
 
     def __init__(self, ports: BackupPorts, authorizer: ScheduleAuthorizer) -> None:
         self._ports, self._authorizer = ports, authorizer
+        self._unpruned: set[str] = set()
+        """The stores that may still hold the chunks of deleted backups."""
 
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
         """Take the backup with the given ID, and return its warnings."""
@@ -57,7 +61,7 @@ class ScheduledBackups:
         except QuotaExceededError:
             # Retention normally runs only after a backup. If the rules were made stricter, applying
             # them now may free enough quota.
-            await self.prune(schedule.name, uuid)
+            await self.delete_expired(schedule.name, uuid)
             return await self._take(schedule, vm, backup)
 
     async def _take(self, schedule: ScheduleRecord, vm: VmRecord, backup: str) -> tuple[str, ...]:
@@ -79,8 +83,11 @@ class ScheduledBackups:
         stored = await list_backups(self._ports.stores, uuid, store=schedule.spec.store)
         return any(existing.id == backup for existing in stored)
 
-    async def prune(self, name: str, uuid: str) -> None:
-        """Apply the schedule's current retention rules, which may have changed during a backup."""
+    async def delete_expired(self, name: str, uuid: str) -> None:
+        """Apply the schedule's current retention rules, which may have changed during a backup.
+
+        The chunks of the deleted backups stay until `free_space`.
+        """
         ports = self._ports
         await ports.read_index()
         schedule, vm = ports.state().schedules.get(name), ports.state().vms.get(uuid)
@@ -96,12 +103,33 @@ class ScheduledBackups:
         expired, denial = await self._authorizer.deletable(schedule, vm, expired)
         if expired:
             raise_if_refused(await ports.propose(deletion_audit_command(vm, store, expired)))
-            if blocker := (await delete_backups(ports.stores, expired, store=store)).blocker:
+            try:
+                await delete_manifests(ports.stores, expired, store=store)
+            finally:
+                self._unpruned.add(store)
+        if denial is not None:
+            raise denial
+
+    async def free_space(self, schedule: ScheduleRecord, *, force: bool = False) -> None:
+        """Prune the schedule's store, if backups were deleted or packs await their removal."""
+        stores, store = self._ports.stores, schedule.spec.store
+        if self._ports.state().restore_pause:
+            return
+        if not force and store not in self._unpruned:
+            async with stores.open_store(store) as handle:
+                retired = await handle.run(lambda opened: marks.retired_packs(opened.directory))
+            if retired:
+                await stores.prune(store, tries=1)
+            return
+        self._unpruned.discard(store)
+        try:
+            if blocker := (await stores.prune(store)).blocker:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION, redact_reclaim_blocker(blocker, schedule)
                 )
-        if denial is not None:
-            raise denial
+        except BlixardError:
+            self._unpruned.add(store)
+            raise
 
 
 async def apply_retention(
@@ -122,16 +150,22 @@ async def apply_retention(
     }
     zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
     in_doubt = bool(backups) and awaits_drill(ports.state(), backups[0].uuid)
+    select = partial(select_retained, now_ms=now_ms, zone=zone, awaits_drill=in_doubt)
     while True:
         summaries = [_summary(owned[key], is_intact=intact.get(key, True)) for key in owned]
-        rules = select_retained(summaries, schedule.spec.keep, now_ms, zone, awaits_drill=in_doubt)
+        rules = select(summaries, schedule.spec.keep)
         unchecked = [owned[key] for key in rules if key not in intact]
         if len(rules) == len(owned) or not unchecked:
             return [
                 r.RetainedBackup(backup=owned[key], kept_by=rules.get(key, ())) for key in owned
             ]
         async with ports.stores.open_store(schedule.spec.store) as visit:
-            intact |= await visit.run(partial(_restorable_by_id, backups=unchecked))
+            if not intact:
+                best = [label_of(owned[key]) for key in select(summaries, Retention(last=1))]
+                check = partial(complete_backups, labels=map(label_of, backups), best=best)
+                intact = {label.id: True for label in await visit.run(check)}
+            if unchecked := [backup for backup in unchecked if backup.id not in intact]:
+                intact |= await visit.run(partial(_restorable_by_id, backups=unchecked))
 
 
 def _summary(backup: VmBackup, *, is_intact: bool = True) -> BackupSummary:

@@ -12,7 +12,15 @@ from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS, FILE_PATH
-from blixard.services.backup import jobs, offsite, recovery_points, schedules, service, single_files
+from blixard.services.backup import (
+    jobs,
+    listing,
+    offsite,
+    recovery_points,
+    schedules,
+    service,
+    single_files,
+)
 from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
@@ -37,7 +45,7 @@ _FILE = {
 
 RPCS = (
     Rpc(r.BackupVmRequest, service.backup_vm, {**NAME, **_STORE}),
-    Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUP_FILTER, **OWNER, **PAGE_RULES}),
+    Rpc(r.ListVmBackupsRequest, listing.list_vm_backups, {**_BACKUP_FILTER, **OWNER, **PAGE_RULES}),
     Rpc(
         r.ListRecoveryPointsRequest,
         recovery_points.list_recovery_points,

@@ -11,10 +11,8 @@ from msgspec.structs import replace
 
 from blixard.backups.catalog import (
     BackupListing,
-    damage_warnings,
     delete_backups,
     find_backups,
-    with_verdicts,
 )
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
@@ -29,12 +27,9 @@ from blixard.reconcile.backup.create import BackupResult, VmMigratedError
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.backup.quota import within_quota
 from blixard.reconcile.notifications.reporting import report_event
-from blixard.scheduler.backup import choice
 from blixard.services.backup.access import (
     ambiguous_name_error,
-    authorization_key,
     authorize_backups,
-    backup_denials,
     backup_not_found_error,
     check_local_node,
     resolve_backups,
@@ -43,10 +38,8 @@ from blixard.services.backup.access import (
 )
 from blixard.services.backup.operations import check_detach, progress_items
 from blixard.services.base.context import CallContext, Decision
-from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.replication.recovery_points import check_backup_deletion
-from blixard.services.views.backup_operations import listed_backup
 from blixard.state.cluster import ClusterState
 from blixard.state.notifications import backup_failed
 from blixard.state.vm.streaming import streaming_blocker
@@ -102,50 +95,6 @@ async def backup_vm(
         await ctx.commit(partial(_audit_backup_decision, backup))
     read = backup.read_bytes
     yield r.BackupVmProgress(read, read, backup, warnings, operation=run.operation)
-
-
-async def list_vm_backups(
-    ctx: CallContext, request: r.ListVmBackupsRequest
-) -> r.ListVmBackupsReply:
-    """List the backups that the caller is allowed to see.
-
-    If policies hide some backups, a warning says how many.
-    """
-    listing, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
-    matching = [backup for backup in listing.backups if request.tenant in {"", backup.tenant}]
-    denied = backup_denials(ctx, matching)
-    allowed = [backup for backup in matching if authorization_key(backup) not in denied]
-    warnings = [
-        f"backup {label.id} of {label.name} cannot be restored: {problem}"
-        for label, problem in listing.unreadable.items()
-    ]
-    if denied and not allowed:
-        raise next(iter(denied.values()))
-    if denied:
-        hidden = len(matching) - len(allowed)
-        warnings.append(
-            f"{hidden} of {len(matching)} backups are not listed, because policies deny access"
-        )
-    if not matching:
-        authorize_backups(ctx, ())
-    judged = await with_verdicts(ctx.node_ctx.backups, allowed, store=request.store, state=state)
-    candidates = choice.candidates_for_replacement(
-        judged if request.name else (), state.cluster_id, state.vm(request.name), None
-    )
-    best = choice.best_backup(candidates)
-    best_id = "" if best is None or choice.needs_explicit_id(best) else best.id
-    # A playbook restores `best_backup` by ID, so that restore cannot explain the choice.
-    if best and best_id != candidates[-1].id and not candidates[-1].damage:
-        warnings.append(choice.explain_choice(best, candidates))
-    backups, token = paginate(judged, request, lambda backup: ("", backup.created_at_ms, backup.id))
-    return r.ListVmBackupsReply(
-        backups=tuple(listed_backup(state, backup) for backup in backups),
-        next_page_token=token,
-        warnings=(*(() if request.page_token else warnings), *damage_warnings(backups)),
-        cluster_id=state.cluster_id,
-        default_backup=best_id if candidates[-1:] == [best] else "",
-        best_backup=best_id,
-    )
 
 
 async def verify_vm_backups(

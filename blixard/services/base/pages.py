@@ -47,7 +47,7 @@ def paginate(
     :param items: sorted by `sort_key`, in descending order if `descending` is set.
     """
     if request.page_token:
-        last = _decode_page_token(request.page_token, "page_token")
+        last = decode_page_token(request.page_token, "page_token")
         items = dropwhile(
             lambda item: sort_key(item) >= last if descending else sort_key(item) <= last, items
         )
@@ -56,10 +56,16 @@ def paginate(
     page = tuple(islice(items, request.page_size + 1))
     if len(page) <= request.page_size:
         return page, ""
-    return page[:-1], base64.urlsafe_b64encode(msgspec.msgpack.encode(sort_key(page[-2]))).decode()
+    return page[:-1], encode_page_token(sort_key(page[-2]))
 
 
-def _decode_page_token(token: str, field: str) -> SortKey:
+def encode_page_token(last: SortKey) -> str:
+    """Return the token of the page that follows an item."""
+    return base64.urlsafe_b64encode(msgspec.msgpack.encode(last)).decode()
+
+
+def decode_page_token(token: str, field: str) -> SortKey:
+    """Return the sort key in a token, or raise INVALID_ARGUMENT for `field`."""
     try:
         return msgspec.msgpack.decode(base64.urlsafe_b64decode(token), type=SortKey)
     except (ValueError, msgspec.DecodeError) as error:
@@ -71,7 +77,7 @@ PAGE_RULES = {
         keywords={"description": "The maximum number of items to return; 0 returns all."}
     ),
     "page_token": if_given(
-        Rule(_decode_page_token, {"description": "The `next_page_token` of the previous reply."})
+        Rule(decode_page_token, {"description": "The `next_page_token` of the previous reply."})
     ),
 }
 """The validation rules for the two pagination fields."""

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from blixard.backups.pruning import Pruner, PruneResult
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.cluster import Role
@@ -29,7 +30,16 @@ from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.scheduler.backup.ownership import is_owned_by_schedule
 from blixard.state.backup.schedules import last_run
 from tests.support.clusters.in_process_node import CALL_KEYWORDS, ROLES, InProcessNode
-from tests.support.vm.backups import back_up, disk, init, limit_backups, list_backups, store_path
+from tests.support.vm.backups import (
+    BLOCK,
+    back_up,
+    disk,
+    init,
+    limit_backups,
+    list_backups,
+    seeded_bytes,
+    store_path,
+)
 
 HOUR = 3_600_000
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
@@ -168,6 +178,30 @@ async def test_node_takes_at_most_two_backups_at_a_time(
     first, second, third = [await wait_for_run(node, 1, name) for name in names]
     assert third.began_ms >= min(first.ended_ms, second.ended_ms)
     assert len(await stored_backups(node)) == 3
+
+
+async def test_the_store_is_pruned_once_after_the_last_backup_of_a_run(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names, results, run = ("web1", "web2", "web3"), list[PruneResult](), Pruner.run
+
+    def recording(pruner: Pruner) -> PruneResult:
+        results.append(run(pruner))
+        return results[-1]
+
+    monkeypatch.setattr(Pruner, "run", recording)
+    for name in names[1:]:
+        await create_vm(node, name)
+    for number in (1, 2):
+        for name in names:
+            content.write(disk(node, name), 0, seeded_bytes((name, number)))
+        node.clock_offset_ms += HOUR
+        await set_schedule(node, all_vms=True, every_seconds=3600, keep=Retention(last=1))
+        for name in names:
+            assert not (await wait_for_run(node, number, name)).message
+    (result,) = results
+    assert result.freed_bytes >= len(names) * BLOCK
+    assert len(await stored_backups(node)) == len(names)
 
 
 async def test_backup_completed_before_a_crash_is_not_taken_again(

@@ -63,6 +63,8 @@ class BucketOperations:
                 return Reply([len(part) for part in data]), data
             case Operation.LIST:
                 return Reply(names=[os.fsencode(name) for name in self._list(key)]), []
+            case Operation.STAMPS | Operation.READ_STARTS:
+                return self._inspect(request, [f"{key}/{name}" for name in names]), []
             case Operation.URL:
                 return Reply(names=[self._client.url.encode()]), []
             case Operation.PREFETCH | Operation.CLOSE | Operation.TOLERATE_OUTAGES:
@@ -178,6 +180,26 @@ class BucketOperations:
             return self._version(key).size
         except FileNotFoundError:
             return -1
+
+    def _inspect(self, request: Request, keys: Sequence[str]) -> Reply:
+        if request.operation is Operation.STAMPS:
+            return Reply(names=list(map(self._stamp, keys)))
+        starts = list(self._executor.map(partial(self._read_start, request.numbers[0]), keys))
+        return Reply([size for size, _ in starts], [start for _, start in starts])
+
+    def _stamp(self, key: str) -> bytes:
+        try:
+            return "/".join(map(str, self._version(key))).encode()
+        except FileNotFoundError:
+            return b""
+
+    def _read_start(self, length: int, key: str) -> tuple[int, bytes]:
+        try:
+            version = self._version(key)
+            end = min(length, version.size)
+            return version.size, self._client.get(key, version.id, 0, end) if end else b""
+        except FileNotFoundError:
+            return 0, b""
 
     def _locked_until(self, key: str) -> int:
         lock = self._client.lock(key, self._version(key).id)

@@ -1,0 +1,73 @@
+"""Confirms that a VM's backups have all their chunks, without scanning the store. Blocking."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import closing, suppress
+
+from blixard.backups import marks
+from blixard.backups.chunks import ChunkStore
+from blixard.backups.index import ChunkIndex
+from blixard.backups.manifest import BackupLabel
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.references import References, added_chunks
+from blixard.backups.store_handle import OpenStore
+
+
+def complete_backups(
+    store: OpenStore, labels: Iterable[BackupLabel], best: Collection[BackupLabel]
+) -> set[BackupLabel]:
+    """Return backups whose chunks are all in packs that exist and are not marked as damaged.
+
+    The other backups may be restorable too, which `DamageAssessor` can tell.
+
+    :param best: the backups whose manifests and block lists are read even if they are cached. If
+        one of those is incomplete, the result is empty.
+    """
+    with (
+        suppress(CorruptDataError, FileNotFoundError, sqlite3.DatabaseError),
+        closing(ChunkIndex(store.index_path, store.heartbeat)) as index,
+        closing(_UnscannedChunks(store.directory, index, None)) as chunks,
+    ):
+        for label in best:
+            body = store.directory.read_manifest(label).body
+            for digests in added_chunks(body, None, chunks.read_lists):
+                chunks.require(digests)
+        references = References(store.directory, store.cache, chunks.read_lists)
+        return references.walk(labels, chunks.require).complete
+    return set()
+
+
+class _UnscannedChunks(ChunkStore):
+    """Looks only at the packs in which the index expects the requested chunks."""
+
+    def rescan(self) -> None:
+        self._seen_packs = marks.damaged_packs(self.directory)
+        self._has_scanned = False
+
+    def require(self, digests: bytes) -> None:
+        """Raise CorruptDataError unless each chunk is in an intact pack."""
+        if self._has_all(digests):
+            return
+        if not self._has_scanned:  # another node may have written or moved the chunks
+            self._has_scanned = True
+            super().rescan()
+            if self._has_all(digests):
+                return
+        raise CorruptDataError("has chunks that are missing or damaged")
+
+    def read_lists(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return the block lists that can be read."""
+        self.require(b"".join(digests))
+        return self.read_from(self.intact_packs, digests)
+
+    def _has_all(self, digests: bytes) -> bool:
+        holders = self.index.locate(digests)
+        unseen = set[str]().union(*holders) - self._seen_packs
+        self._seen_packs |= unseen
+        for pack, size in self.directory.pack_sizes(unseen).items():
+            if size == self.index.pack_size(pack):
+                self.pack_sizes[pack] = size
+                self.intact_packs.add(pack)
+        return not any(map(self.intact_packs.isdisjoint, holders))
