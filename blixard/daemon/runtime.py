@@ -220,7 +220,13 @@ class NodeRuntime:
                 find_lost_disks=lambda uuid: self._guest_ports().find_lost_disks(uuid),
                 secrets=lambda: self.node_ctx.secrets,
                 operations=BackupOperations(
-                    OperationPorts(node=name, state=state, propose=node.propose, random=os.urandom)
+                    OperationPorts(
+                        now_ms=node.clocks.now_ms,
+                        node=name,
+                        state=state,
+                        propose=node.propose,
+                        random=os.urandom,
+                    )
                 ),
             ),
             guest_ports=self._guest_ports,

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.schedule import Retention
 
 OFFSITE_LEVEL = 20
 """Feature level from which the state stores off-site copies."""
+OFFSITE_OPERATIONS_LEVEL = 21
+"""Feature level from which each run is an operation, and a result can cover two runs."""
 OFFSITE_COPIES_MAX = 100
 EVERY_SECONDS_DEFAULT = 3600
 LOCK_DAYS_MAX = 3650
@@ -56,7 +60,8 @@ class OffsiteRun(Value, frozen=True):
 
     `number` counts the runs, and is 0 before the first. `ended_ms` is 0 during a run. `failures`
     counts the failed runs since the last success, and `message` explains the newest failure.
-    `succeeded_ms` is when the last successful run began, and `result` is what that run did.
+    `succeeded_ms` is when the last successful run began, and `result` is what that run did. If
+    that run was requested during the run before it, `result` includes the work of both.
     """
 
     number: int = 0
@@ -78,7 +83,8 @@ class OffsiteCopyRecord(Value, frozen=True):
     """An off-site copy in the replicated state.
 
     `since_ms` is when the copy was created or resumed. `requested_ms` is when a change or a caller
-    asked for a run that has not begun yet; otherwise 0.
+    asked for a run that has not begun yet; otherwise 0. `awaited` is the result of the run
+    during which the next run was requested.
     """
 
     spec: OffsiteCopySpec
@@ -86,6 +92,7 @@ class OffsiteCopyRecord(Value, frozen=True):
     since_ms: int = 0
     requested_ms: int = 0
     run: OffsiteRun = OffsiteRun()
+    awaited: OffsiteResult | UnsetType = UNSET
 
 
 class OffsiteState(StrEnum):
@@ -99,7 +106,10 @@ class OffsiteState(StrEnum):
 
 
 class OffsiteCopy(Value, frozen=True):
-    """An off-site copy and its status. `next_at_ms` is 0 during a run and while it is paused."""
+    """An off-site copy and its status. `next_at_ms` is 0 during a run and while it is paused.
+
+    `operation` is the ID of the current run's operation, if any.
+    """
 
     spec: OffsiteCopySpec = OffsiteCopySpec()
     state: OffsiteState = OffsiteState.WAITING
@@ -107,6 +117,7 @@ class OffsiteCopy(Value, frozen=True):
     next_at_ms: int = 0
     run: OffsiteRun = OffsiteRun()
     revision: int = 0
+    operation: str = ""
 
 
 class PutOffsiteCopy(Value, frozen=True, tag="put_offsite_copy"):
@@ -139,8 +150,8 @@ class BeginOffsiteRun(Value, frozen=True, tag="begin_offsite_run"):
 class EndOffsiteRun(Value, frozen=True, tag="end_offsite_run"):
     """Reports the end of run `number`.
 
-    A failed run has a `message`, a successful run has a `result`, and a run that was cancelled by
-    a change of the spec has neither.
+    A failed run has a `message`, a successful run has a `result`, and a run that was cancelled has
+    neither.
     """
 
     name: str

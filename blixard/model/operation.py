@@ -31,6 +31,7 @@ class OperationKind(StrEnum):
     RESTORE_VM = "restore_vm"
     RESTORE_DISK = "restore_disk"  # restores one disk of a backup into a new volume
     DRILL_BACKUP = "drill_backup"  # boots a backup in a temporary VM
+    OFFSITE_COPY = "offsite_copy"  # one run of the off-site copy to the bucket `store`
 
 
 BACKUP_KINDS = frozenset(
@@ -39,6 +40,7 @@ BACKUP_KINDS = frozenset(
         OperationKind.RESTORE_VM,
         OperationKind.RESTORE_DISK,
         OperationKind.DRILL_BACKUP,
+        OperationKind.OFFSITE_COPY,
     }
 )
 """The kinds of operation that write or read a backup."""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.model.replicated import commands as c
 from blixard.model.requests import DrillVmBackupRequest, RestoreVmRequest
@@ -31,6 +32,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import (
     call_resources,
     images_used,
+    names_offsite_run,
     needs_backup_lookup,
     uses_node_ssh_key,
 )
@@ -38,6 +40,7 @@ from blixard.services.images.records import leaves_shared_image_unchanged
 
 _CLUSTER = (policy.CLUSTER,)
 _FAILOVER_METHOD = "VmService/RecoverVm"
+_SET_OFFSITE_METHOD = "OffsiteCopyService/SetOffsiteCopy"
 _EXEC_METHOD = "VmService/ExecInVm"
 
 
@@ -73,6 +76,9 @@ class CallAuthorizer:
             check(state, principal, permission, in_own_tenant, call.method.key)
             permission = policy.Permission.READ
         check(state, principal, permission, resources, call.method.key)
+        if isinstance(call.request, r.CancelOperationRequest) and names_offsite_run(call, state):
+            # Cancelling every run would stop the copy, and let its locks lapse.
+            check(state, principal, policy.Permission.OFFSITE_WRITE, _CLUSTER, _SET_OFFSITE_METHOD)
         if needs_resources and (images := images_used(call, state)):
             check(state, principal, policy.Permission.READ, images, GET_IMAGE)
         if needs_resources and state.policies:

@@ -56,7 +56,7 @@ async def test_a_running_backup_is_listed_for_callers_that_see_the_vms_backups(
     finally:
         stuck.free.set()
     assert (await task).id == job.backup
-    assert not node.runtime.node_ctx.backup_ports.jobs.running()
+    assert not node.runtime.node_ctx.backup_ports.operations.runs
 
 
 async def test_a_running_restore_is_listed_with_its_progress(

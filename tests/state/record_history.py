@@ -649,7 +649,10 @@ async def offsite_copies(node: InProcessNode) -> None:
             *[o.EndOffsiteRun(name=name, number=1, message="no route")] * 2,
             o.RequestOffsiteRun(name=name),
             o.BeginOffsiteRun(name=name, number=2, expect_revision=1),
-            o.EndOffsiteRun(name=name, number=2, result=o.OffsiteResult(backups=3)),
+            o.RequestOffsiteRun(name=name),
+            o.EndOffsiteRun(name=name, number=2, result=o.OffsiteResult(3, copied_backups=1)),
+            o.BeginOffsiteRun(name=name, number=3, expect_revision=1),
+            o.EndOffsiteRun(name=name, number=3, result=o.OffsiteResult(backups=3)),
             o.PutOffsiteCopy(spec=replace(spec, paused=True), expect_revision=1),
         ):
             await node.propose(body)

@@ -151,7 +151,7 @@ async def run(
 ) -> None:
     """Run an off-site copy now.
 
-    The run continues if you interrupt the command.
+    The run continues if you interrupt the command. 'blixard operation cancel BUCKET' stops it.
 
     Examples:
         blixard vm backup offsite run offsite
@@ -160,7 +160,15 @@ async def run(
         reply = await session.client.start_offsite_copy(name)
         session.show_result(reply, f"a run of off-site copy {name} is requested")
         return
-    with spinner(f"copying to {name}", quiet=session.settings.quiet):
+
+    async def copied() -> str:
+        for copy in await session.client.offsite_copies():
+            if copy.spec.name == name and copy.operation:
+                operation = await session.client.operation(copy.operation)
+                return format_bytes(operation.progress.bytes_done)
+        return ""
+
+    with spinner(f"copying to {name}", quiet=session.settings.quiet, get_status=copied):
         copy = await session.client.run_offsite_copy(name)
     session.show_result(copy, f"bucket {name} is up to date: {_summary(copy.run.result)}")
 
@@ -210,6 +218,7 @@ def _details(copy: OffsiteCopy) -> str:
             ("lock", f"{spec.lock_days}d beyond each run" if spec.lock_days else "none"),
             ("rate", f"{spec.rate_mib} MiB/s" if spec.rate_mib else "unlimited"),
             ("state", _state(copy)),
+            ("operation", copy.operation),
             ("failure", run.message),
             ("last success", success if run.succeeded_ms else ""),
             ("locked until", format_time(run.result.locked_until_ms)),

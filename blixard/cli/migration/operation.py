@@ -23,13 +23,13 @@ from blixard.cli.views.operations import (
     step_line,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import BACKUP_KINDS, ENDED, Operation, OperationState
+from blixard.model.operation import BACKUP_KINDS, ENDED, Operation, OperationKind, OperationState
 
 OperationReference = Annotated[
     str,
     typer.Argument(
         metavar="ID",
-        help="An operation ID, or the name of a VM or node for its newest operation.",
+        help="An operation ID, or the name of a VM, node or bucket for its newest operation.",
         autocompletion=operation_ids,
     ),
 ]
@@ -187,8 +187,8 @@ async def resolve(
 async def _resolve_id(session: Session, reference: str) -> str:
     """Return the ID of the operation that `reference` selects.
 
-    `reference` is an ID, or the name of a VM or node. A name selects the newest operation of that
-    VM or node. A VM's migration is preferred to a newer backup, unless only the backup is running.
+    `reference` is an ID, or the name of a VM, node or bucket, which selects its newest operation.
+    A VM's migration is preferred to a newer backup, unless only the backup is running.
     """
     if _ID.fullmatch(reference):
         return reference
@@ -201,6 +201,11 @@ async def _resolve_id(session: Session, reference: str) -> str:
     operations = operations or tuple(
         filter(is_multi_vm, await session.client.operations(node=reference))
     )
+    operations = operations or tuple(
+        operation
+        for operation in await _all_operations(session)
+        if (operation.kind, operation.store) == (OperationKind.OFFSITE_COPY, reference)
+    )
     if not operations:
         why = f"there is no operation {reference}, and no VM or node of that name has an operation"
         raise BlixardError(Code.NOT_FOUND, why)
@@ -209,10 +214,13 @@ async def _resolve_id(session: Session, reference: str) -> str:
 
 async def _all_operations(session: Session, **filters: Any) -> tuple[Operation, ...]:
     """List the operations of all kinds that the daemon knows."""
-    try:
-        return await session.client.operations(**filters, with_backups=True)
-    except BlixardError as error:
-        if error.code is not Code.INVALID_ARGUMENT:
-            raise
-        # A daemon of an older version rejects the field that it does not know.
-        return await session.client.operations(**filters)
+    for with_offsite in (True, False):
+        try:
+            return await session.client.operations(
+                **filters, with_backups=True, with_offsite=with_offsite
+            )
+        except BlixardError as error:
+            # A daemon of an older version rejects a field that it does not know.
+            if error.code is not Code.INVALID_ARGUMENT:
+                raise
+    return await session.client.operations(**filters)

@@ -47,6 +47,8 @@ def format_outcome(operation: Operation) -> str:
         return (
             f"backup {operation.backup} of {operation.name}: drill {format_drill(operation.drill)}"
         )
+    if operation.kind is OperationKind.OFFSITE_COPY:
+        return f"bucket {operation.store} is up to date"
     if operation.kind is OperationKind.BACKUP_VM:
         return f"backup {operation.backup} of {operation.name} is in store {operation.store}"
     return f"the {title(operation)} from backup {operation.backup} is complete"

@@ -44,6 +44,7 @@ def title(operation: Operation) -> str:
         OperationKind.RESTORE_VM: f"restore of {operation.name}",
         OperationKind.RESTORE_DISK: f"restore of volume {operation.volume}",
         OperationKind.DRILL_BACKUP: f"restore drill of {operation.name}",
+        OperationKind.OFFSITE_COPY: f"off-site copy to {operation.store}",
     }[operation.kind]
 
 

@@ -42,7 +42,9 @@ def operation_table(operations: Sequence[Operation]) -> str:
                 if is_multi_vm(operation)
                 else operation.name,
                 operation.source,
-                operation.target,
+                operation.store
+                if operation.kind is OperationKind.OFFSITE_COPY
+                else operation.target,
                 format_state(operation),
                 "" if operation.state in ENDED else format_bytes_copied(operation),
                 roughly(operation.seconds_left) if operation.seconds_left else "",
@@ -135,6 +137,8 @@ def format_replica_use(operation: Operation) -> str:
 def format_bytes_copied(operation: Operation) -> str:
     """Format the bytes copied and the total."""
     done, total = operation.progress.bytes_done, operation.progress.bytes_total
+    if done and not total:
+        return format_bytes(done)
     return f"{format_bytes(done)} of {format_bytes(total)}" if total else ""
 
 

@@ -62,7 +62,11 @@ class OffsiteCalls(Calls):
             if run.number >= number and not run.is_running:
                 if run.succeeded_ms == run.began_ms:
                     return copy
-                problem = f"has failed: {run.message}" if run.failures else "was changed meanwhile"
+                problem = (
+                    f"has failed: {run.message}"
+                    if run.failures
+                    else "was changed meanwhile, or its run was cancelled"
+                )
                 raise BlixardError(Code.FAILED_PRECONDITION, f"off-site copy {name} {problem}")
             if not run.is_running and not copy.next_at_ms:
                 message = f"off-site copy {name} was paused meanwhile"

@@ -53,14 +53,20 @@ class OperationCalls(Calls):
         running: bool = False,
         tenant: str = "",
         with_backups: bool = False,
+        with_offsite: bool = False,
     ) -> tuple[Operation, ...]:
         """List the operations that match all filters, newest first.
 
         `running` excludes finished operations. `with_backups` also lists backups, restores and
-        restore drills.
+        restore drills, and `with_offsite` the runs of off-site copies.
         """
         request = r.ListOperationsRequest(
-            vm_name=vm, node=node, running=running, tenant=tenant, with_backups=with_backups
+            vm_name=vm,
+            node=node,
+            running=running,
+            tenant=tenant,
+            with_backups=with_backups,
+            with_offsite=with_offsite,
         )
         return (await self._unary(request, r.ListOperationsReply)).operations
 

@@ -19,7 +19,8 @@ class BackupOperationRecord(Value, frozen=True):
 
     `name` is the VM that is backed up, restored or drilled, and `vm` is the UUID of the VM that the
     backup is taken of. `volume` is the volume that the restore of a disk creates. `schedule` is the
-    backup schedule that started the operation, if any.
+    backup schedule that started the operation, if any. The run of an off-site copy has only its
+    bucket as `store`, and no VM, tenant or backup.
 
     A `detached` operation continues without its caller. `request_id` identifies the stored result
     that proves that a restore was committed. `handed_over` means that the VM has migrated to

@@ -22,6 +22,7 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"confirm_off":false}',
     b',"probe_mib_per_second":0}',
     b',"detach":false}',
+    b',"with_offsite":false}',
     b',"with_backups":false}',
     b',"by_load":false}',
     b',"expect_revision":0}',

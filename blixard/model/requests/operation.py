@@ -35,7 +35,8 @@ class MigrateVmReply(Value, frozen=True):
 class ListOperationsRequest(Value, frozen=True):
     """All given filters must match. `running` excludes finished operations.
 
-    `with_backups` also lists backups, restores and restore drills.
+    `with_backups` also lists backups, restores and restore drills, and `with_offsite` the runs of
+    off-site copies.
     """
 
     vm_name: str = ""
@@ -45,6 +46,7 @@ class ListOperationsRequest(Value, frozen=True):
     page_size: int = 0
     page_token: str = ""
     with_backups: bool = False
+    with_offsite: bool = False
 
 
 class ListOperationsReply(Value, frozen=True):

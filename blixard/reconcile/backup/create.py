@@ -42,7 +42,6 @@ from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import EMPTY_BASE, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.replicated.stored_spec import stored_spec
-from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
@@ -93,37 +92,20 @@ async def take_backup(
     backup_id: str,
     full: bool = False,
     schedule: str = "",
-    progress: ProgressListener | None = None,
+    progress: ProgressListener = lambda done_bytes, total_bytes: None,
 ) -> BackupResult:
     """Back up a VM, unless the store already has that backup. Safe to cancel at any point.
 
     :param full: read all of the disks, and verify each chunk that is reused from the store.
     :raises BlixardError: if the backup fails; `VmMigratedError` if the VM has left this node.
     """
-    store, vm = ports.stores.resolve_directory(store), ports.state().vms.get(uuid)
-    listed = BackupJob(
-        name="" if vm is None else vm.name,
-        tenant="" if vm is None else vm.owner,
-        node=ports.node,
-        store=store,
-        backup=backup_id,
-        schedule=schedule,
-        started_at_ms=ports.now_ms(),
-    )
-    with ports.jobs.track(listed, progress) as on_progress:
-        return await _take_backup(ports, uuid, listed, on_progress, full=full)
-
-
-async def _take_backup(
-    ports: BackupPorts, uuid: str, listed: BackupJob, progress: ProgressListener, *, full: bool
-) -> BackupResult:
-    stores, store = ports.stores, listed.store
+    stores, store = ports.stores, ports.stores.resolve_directory(store)
     lock = _backup_locks.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> BackupResult:
         async with stores.open_store(store) as handle:
             job = _BackupJob(ports, uuid, handle, progress)
-            return await job.run(listed.backup, listed.schedule, full=full)
+            return await job.run(backup_id, schedule, full=full)
 
     # Wait before taking a backup slot, so that other VMs can use the slot meanwhile.
     await _wait_for_local_image(ports, uuid)

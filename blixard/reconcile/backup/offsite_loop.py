@@ -1,7 +1,8 @@
 """Runs the off-site copies that are due on this node.
 
 Every node that has the store and the bucket may ask for a run, and the log gives the run to the
-first. A run is cancelled when its copy is changed or deleted, or when another node takes over.
+first. A run is an operation. It is also cancelled when its copy is changed or deleted, or when
+another node takes over.
 """
 
 from __future__ import annotations
@@ -9,15 +10,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import structlog
 
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all, cancel_and_wait_all, spawn
-from blixard.model.errors import BlixardError
-from blixard.model.offsite import BeginOffsiteRun, EndOffsiteRun, OffsiteCopyRecord
+from blixard.model.errors import BlixardError, Code
+from blixard.model.offsite import (
+    BeginOffsiteRun,
+    EndOffsiteRun,
+    OffsiteCopyRecord,
+    OffsiteCopySpec,
+    OffsiteResult,
+)
+from blixard.model.operation import OperationKind, OperationState
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.schedule import MESSAGE_MAX
 from blixard.reconcile.backup.offsite_run import BucketMemory, run_offsite_copy
+from blixard.reconcile.backup.operations import INTERNAL_ERROR, OperationRun, interrupted_message
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.scheduler.backup.offsite import start_ms_on
 
@@ -104,43 +115,54 @@ class OffsiteLoop:
         begin = BeginOffsiteRun(name=name, number=number, expect_revision=record.revision)
         if not await self._try_propose(begin):
             return
-        end = EndOffsiteRun(name=name, number=number)
-
-        async def copy() -> None:
-            nonlocal end
-            end = await self._copy(record, number)
-
-        tasks = [
-            spawn(work, name="off-site copy", on_failure=self._on_failure)
-            for work in (copy(), self._until_superseded(record, number))
-        ]
+        run: OperationRun[OffsiteResult] = self._ports.operations.start(
+            f"off-site copy {name}", partial(self._copy, record.spec)
+        )
+        watcher = spawn(
+            self._cancel_if_superseded(run, record, number),
+            name="off-site copy",
+            on_failure=self._on_failure,
+        )
         try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([run.task])
         finally:
-            await cancel_all(*tasks)
-        await self._try_propose(end)
+            if not run.task.done():
+                error = BlixardError(Code.UNAVAILABLE, interrupted_message(self._ports.node))
+                run.stop(OperationState.FAILED, error.message, error)
+            await cancel_all(watcher)
+            await asyncio.wait([run.task])
+        await self._try_propose(_end_of(run, name, number))
 
-    async def _copy(self, record: OffsiteCopyRecord, number: int) -> EndOffsiteRun:
-        name = record.spec.name
-        memory = self._memories.setdefault(name, BucketMemory())
-        try:
-            result = await run_offsite_copy(self._ports, record.spec, memory, lambda *_: None)
-        except BlixardError as error:
-            _log.warning("off-site copy failed", bucket=name, error=error.message)
-            return EndOffsiteRun(name=name, number=number, message=error.message[:MESSAGE_MAX])
-        except Exception:  # bad data in a bucket must not crash the daemon in every run
-            _log.exception("unexpected error in off-site copy", bucket=name)
-            message = "internal error: see the daemon's log for details"
-            return EndOffsiteRun(name=name, number=number, message=message)
-        _log.info("off-site copy completed", bucket=name, copied=result.copied_backups)
-        return EndOffsiteRun(name=name, number=number, result=result)
+    async def _copy(self, spec: OffsiteCopySpec, run: OperationRun[OffsiteResult]) -> OffsiteResult:
+        record = BackupOperationRecord(
+            id="",
+            kind=OperationKind.OFFSITE_COPY,
+            node=self._ports.node,
+            name="",
+            vm="",
+            tenant="",
+            store=spec.name,
+            backup="",
+        )
+        await run.begin(record)
+        memory = self._memories.setdefault(spec.name, BucketMemory())
+        result = await run_offsite_copy(self._ports, spec, memory, run.on_progress)
+        run.notes = (
+            f"{result.copied_backups} copied, {result.deleted_backups} deleted, "
+            f"{result.backups} in the bucket",
+        )
+        return result
 
-    async def _until_superseded(self, record: OffsiteCopyRecord, number: int) -> None:
+    async def _cancel_if_superseded(
+        self, run: OperationRun[OffsiteResult], record: OffsiteCopyRecord, number: int
+    ) -> None:
         state = self._ports.state
         async for _ in self._ports.watch(lambda: (state().offsite_copies,)):
             current = state().offsite_copies.get(record.spec.name)
-            if current is None or current.spec != record.spec or current.run.number != number:
-                return
+            if current is None or current.spec != record.spec:
+                run.cancel("the off-site copy was changed or deleted")
+            elif current.run.number != number:
+                run.cancel(f"node {current.run.node} has taken over")
 
     async def _try_propose(self, body: BeginOffsiteRun | EndOffsiteRun) -> bool:
         """Propose a command and return whether it was applied. A later pass retries."""
@@ -150,3 +172,15 @@ class OffsiteLoop:
             _log.info("failed to record an off-site copy in the cluster state", error=str(error))
             await asyncio.sleep(RETRY_SECONDS)
             return False
+
+
+def _end_of(run: OperationRun[OffsiteResult], name: str, number: int) -> EndOffsiteRun:
+    if (error := run.task.exception()) is None:
+        result = run.task.result()
+        _log.info("off-site copy completed", bucket=name, copied=result.copied_backups)
+        return EndOffsiteRun(name=name, number=number, result=result)
+    if run.is_cancelled:
+        return EndOffsiteRun(name=name, number=number)
+    message = error.message if isinstance(error, BlixardError) else INTERNAL_ERROR
+    _log.warning("off-site copy failed", bucket=name, error=message)
+    return EndOffsiteRun(name=name, number=number, message=message[:MESSAGE_MAX])

@@ -1,7 +1,7 @@
-"""Runs this node's backups, restores and drills, and keeps their operations in the state current.
+"""Runs this node's backups, restores, drills and off-site runs, and records them as operations.
 
 The work runs in a task that belongs to the node and not to a call, so the work can outlive its
-caller. Below BACKUP_OPERATIONS_LEVEL the work runs in the same way, but has no record.
+caller. Below the feature level of its kind, the work runs in the same way, but has no record.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.model.drill import DrillResult
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationState, Progress
+from blixard.model.offsite import OFFSITE_OPERATIONS_LEVEL
+from blixard.model.operation import OperationKind, OperationState, Progress
 from blixard.model.replicated.backup_operations import (
     BACKUP_OPERATIONS_LEVEL,
     AdvanceBackupOperation,
@@ -42,6 +43,7 @@ FOLLOW_SECONDS = 0.2
 """How often a caller receives the progress."""
 END_REPORT_SECONDS = 5.0
 """How long a caller waits for the operation's end to be recorded, for example without a quorum."""
+INTERNAL_ERROR = "internal error: see the daemon's log for details"
 CALLER_LEFT = "the call that started the operation has ended"
 
 
@@ -53,6 +55,7 @@ class OperationPorts:
     state: Callable[[], ClusterState]
     propose: Callable[[Body], Awaitable[Outcome]]
     random: Callable[[int], bytes]
+    now_ms: Callable[[], int]
 
 
 class OperationRun(Generic[T]):
@@ -72,10 +75,12 @@ class OperationRun(Generic[T]):
         self.id = ports.random(4).hex() if handed_over is None else handed_over.id
         self._is_resumed = self._may_have_record = handed_over is not None
         self.operation = ""
+        self.record: BackupOperationRecord | None = None
+        """What the work has begun with, also if the state has no record of it."""
         self.notes: tuple[str, ...] = ()
         self.copied = (0, 0)
         self.followers = 0
-        self.is_detached = False
+        self.is_detached = self.is_cancelled = False
         self.has_begun = asyncio.Event()
         self.ending: AdvanceBackupOperation | None = None
         """The command that ends the operation, once the work has stopped or is being stopped."""
@@ -92,7 +97,10 @@ class OperationRun(Generic[T]):
 
         :param commit: commits a command on behalf of the caller; None to commit as this node.
         """
-        if self.operation or self._ports.state().level < BACKUP_OPERATIONS_LEVEL:
+        self.record = self.record or replace(record, created_at_ms=self._ports.now_ms())
+        is_offsite = record.kind is OperationKind.OFFSITE_COPY
+        level = OFFSITE_OPERATIONS_LEVEL if is_offsite else BACKUP_OPERATIONS_LEVEL
+        if self.operation or self._ports.state().level < level:
             return
         self._may_have_record = True
         if self._is_resumed:
@@ -127,7 +135,7 @@ class OperationRun(Generic[T]):
     def stop(self, state: OperationState, message: str, error: BlixardError) -> None:
         """Stop the work. The operation ends in `state`, and the callers get `error`."""
         if self._stop_error is None:
-            self._stop_error = error
+            self._stop_error, self.is_cancelled = error, state is _S.CANCELLED
             self.end_with(state, message)
             if self._worker is not None:
                 self._worker.cancel()
@@ -170,7 +178,7 @@ class OperationRun(Generic[T]):
             self.end_with(_S.COMPLETED, "")
         elif not isinstance(error, BlixardError):
             _log.error("unexpected error in operation", operation=self.id, exc_info=error)
-            self.end_with(_S.FAILED, "internal error: see the daemon's log for details")
+            self.end_with(_S.FAILED, INTERNAL_ERROR)
         elif (record := self._ports.state().backup_operations.get(self.id)) and record.cancel:
             self.end_with(_S.CANCELLED, "")
         else:

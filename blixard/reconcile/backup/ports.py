@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Protocol
 
 from blixard.aiokit.watermark import Watch
@@ -14,7 +14,6 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.reconcile.backup.jobs import BackupJobs
 from blixard.reconcile.backup.operations import BackupOperations
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.pending_changes import PendingChanges
@@ -43,7 +42,6 @@ class BackupPorts:
     find_lost_disks: Callable[[str], Awaitable[None]]
     secrets: Callable[[], SecretBox]
     operations: BackupOperations
-    jobs: BackupJobs = field(default_factory=BackupJobs)
 
 
 class ScheduleAuthorizer(Protocol):

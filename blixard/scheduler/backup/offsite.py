@@ -30,7 +30,8 @@ def next_run_ms(record: OffsiteCopyRecord) -> int | None:
     if run.failures:
         backoff_ms = FIRST_RETRY_MS << min(run.failures - 1, 10)
         return run.ended_ms + min(backoff_ms, RETRY_MS_MAX, interval_ms)
-    return run.succeeded_ms + interval_ms
+    was_cancelled = run.ended_ms and run.began_ms > run.succeeded_ms
+    return (run.ended_ms if was_cancelled else run.succeeded_ms) + interval_ms
 
 
 def start_ms_on(state: ClusterState, record: OffsiteCopyRecord, node: str) -> int | None:

@@ -1,17 +1,16 @@
 """Lists the running backups and restores.
 
-Each node knows only its own jobs, so all nodes are asked.
+A job is a view of an operation's work. All nodes are asked, because a node knows its own work also
+at feature levels without operations.
 """
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractContextManager, nullcontext
 
-from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm_backup import VmBackup
+from blixard.model.operation import OperationKind
 from blixard.security.policy import Resource
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -19,6 +18,11 @@ from blixard.services.base.resources import resource_of
 from blixard.state.liveness import unreachable_since
 
 _LIST_BACKUPS = "VmService/ListVmBackups"
+_JOB_KINDS = {
+    OperationKind.BACKUP_VM: r.BackupJobKind.BACKUP,
+    OperationKind.RESTORE_VM: r.BackupJobKind.RESTORE,
+    OperationKind.RESTORE_DISK: r.BackupJobKind.RESTORE,
+}
 
 
 async def list_backup_jobs(
@@ -46,33 +50,29 @@ async def list_backup_jobs(
     )
 
 
-def track_restore(
-    ctx: CallContext, backup: VmBackup, name: str, tenant: str, progress: ProgressListener
-) -> AbstractContextManager[ProgressListener]:
-    """Register a restore as a running job until the context exits.
-
-    A dry run is not registered. See `BackupJobs.track`.
-    """
-    node_ctx, request = ctx.node_ctx, ctx.call.request
-    assert isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest)
-    if request.dry_run:
-        return nullcontext(progress)
-    job = r.BackupJob(
-        kind=r.BackupJobKind.RESTORE,
-        name=name,
-        tenant=tenant,
-        node=node_ctx.node,
-        store=backup.store,
-        backup=backup.id,
-        started_at_ms=node_ctx.now_ms(),
-    )
-    return node_ctx.backup_ports.jobs.track(job, progress)
+def _local_jobs(node_ctx: NodeContext) -> list[r.BackupJob]:
+    return [
+        r.BackupJob(
+            kind=_JOB_KINDS[record.kind],
+            name=record.name,
+            tenant=record.tenant,
+            node=node_ctx.node,
+            store=record.store,
+            backup=record.backup,
+            schedule=record.schedule,
+            started_at_ms=record.created_at_ms,
+            done_bytes=run.copied[0],
+            total_bytes=run.copied[1],
+        )
+        for run in node_ctx.backup_ports.operations.runs.values()
+        if (record := run.record) is not None and record.kind in _JOB_KINDS
+    ]
 
 
 async def _jobs_on(node_ctx: NodeContext, node: str) -> list[r.BackupJob] | None:
     """Return all jobs of a node, or None if the node does not answer."""
     if node == node_ctx.node:
-        return node_ctx.backup_ports.jobs.running()
+        return _local_jobs(node_ctx)
     if unreachable_since(node_ctx.state, node):
         return None
     try:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.model import offsite as o
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.operation import OperationKind
 from blixard.model.schedule import Retention
 from blixard.model.vm_backup import VmBackupStore
 from blixard.reconcile.backup.offsite_run import key_problem
@@ -225,4 +226,11 @@ def _warnings(spec: o.OffsiteCopySpec, stores: StoresByNode) -> Iterator[str]:
 
 def _status(ctx: CallContext, record: o.OffsiteCopyRecord) -> o.OffsiteCopy:
     is_paused = ctx.node_ctx.state.restore_pause is not None
-    return offsite_status(record, ctx.node_ctx.now_ms(), is_cluster_paused=is_paused)
+    status = offsite_status(record, ctx.node_ctx.now_ms(), is_cluster_paused=is_paused)
+    wanted = (OperationKind.OFFSITE_COPY, record.spec.name, record.run.node)
+    running = (
+        operation.id
+        for operation in ctx.node_ctx.state.backup_operations.values()
+        if (operation.kind, operation.store, operation.node) == wanted and not operation.ended
+    )
+    return replace(status, operation=next(running, ""))

@@ -38,11 +38,7 @@ class RestoreSteps(NamedTuple):
 
     @classmethod
     def of(
-        cls,
-        ctx: CallContext,
-        run: OperationRun[Any],
-        record: BackupOperationRecord,
-        progress: ProgressListener,
+        cls, ctx: CallContext, run: OperationRun[Any], record: BackupOperationRecord
     ) -> RestoreSteps:
         """Return the steps that report to `run`, whose operation is `record`."""
         begin = partial(run.begin, record, ctx.commit_preliminary)
@@ -51,7 +47,9 @@ class RestoreSteps(NamedTuple):
             current = ctx.node_ctx.state_machine.state.backup_operations.get(run.id)
             return bool(current and current.cancel)
 
-        return cls(begin, progress, partial(run.advance, OperationState.COMPLETING), is_cancelled)
+        return cls(
+            begin, run.on_progress, partial(run.advance, OperationState.COMPLETING), is_cancelled
+        )
 
 
 def check_detach(ctx: CallContext, *, detach: bool) -> None:

@@ -31,7 +31,6 @@ from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots
 from blixard.reconcile.vm.disk_locks import describe_foreign_use
 from blixard.security import secretbox
-from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.operations import (
     RestoreSteps,
     call_key,
@@ -89,9 +88,8 @@ class RestoreService:
 
         async def restore(run: OperationRun[r.RestoreVmProgress]) -> r.RestoreVmProgress:
             try:
-                with track_restore(ctx, backup, name, tenant, run.on_progress) as on_progress:
-                    steps = RestoreSteps.of(ctx, run, record, on_progress)
-                    last = await self._restore(ctx, request, backup, fence, target, steps)
+                steps = RestoreSteps.of(ctx, run, record)
+                last = await self._restore(ctx, request, backup, fence, target, steps)
             except CorruptDataError as error:
                 raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
             run.notes = (*last.warnings, *warnings)

@@ -28,7 +28,6 @@ from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.services.backup.access import check_may_act_for
-from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.operations import (
     RestoreSteps,
     call_key,
@@ -88,11 +87,8 @@ class VolumeRestoreService:
         async def restore(run: OperationRun[Volume]) -> Volume:
             run.notes = warnings
             try:
-                with track_restore(
-                    ctx, backup, request.name, backup.tenant, run.on_progress
-                ) as on_progress:
-                    steps = RestoreSteps.of(ctx, run, record, on_progress)
-                    return await self._restore(ctx, request, backup, steps)
+                steps = RestoreSteps.of(ctx, run, record)
+                return await self._restore(ctx, request, backup, steps)
             except CorruptDataError as error:
                 raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
 

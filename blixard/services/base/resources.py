@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, invalid
-from blixard.model.operation import OperationRecord
+from blixard.model.operation import OperationKind, OperationRecord
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import DEFAULT
@@ -50,7 +50,7 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     if call.method.resource is ResourceKind.SECURITY_GROUP:
         return (_security_group_resource(call, state),)
     find = _FINDERS.get(call.method.resource)
-    if find is None:
+    if find is None or names_offsite_run(call, state):
         return _CLUSTER
     kind, name, record = find(state, call.request)
     requested_tenant = getattr(call.request, "tenant", "")
@@ -99,6 +99,12 @@ def _named_backup_operation(call: Call, state: ClusterState) -> BackupOperationR
     if call.method.resource is not ResourceKind.OPERATION:
         return None
     return state.backup_operations.get(getattr(call.request, "id", ""))
+
+
+def names_offsite_run(call: Call, state: ClusterState) -> bool:
+    """Return whether the call is about an operation that is the run of an off-site copy."""
+    operation = _named_backup_operation(call, state)
+    return operation is not None and operation.kind is OperationKind.OFFSITE_COPY
 
 
 def needs_backup_lookup(call: Call, state: ClusterState) -> bool:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.operation import Operation, OperationRecord, Progress
+from blixard.model.operation import Operation, OperationKind, OperationRecord, Progress
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord, CancelBackupOperation
 from blixard.model.replicated.records import VmRecord
@@ -128,7 +128,7 @@ async def list_operations(
         and request.tenant in {"", operation.owner}
         and not (request.running and operation.ended)
     ]
-    if request.with_backups:
+    if request.with_backups or request.with_offsite:
         matching += _matching_backup_operations(state, request)
         matching.sort(key=lambda operation: (operation.created_at_ms, operation.id), reverse=True)
     page, token = paginate(
@@ -146,8 +146,10 @@ def _matching_backup_operations(
 ) -> Iterator[BackupOperationRecord]:
     vm = state.vm(request.vm_name)
     for operation in state.backup_operations.values():
+        is_offsite = operation.kind is OperationKind.OFFSITE_COPY
         if (
-            (
+            (request.with_offsite if is_offsite else request.with_backups)
+            and (
                 request.vm_name in {"", operation.name}
                 or (vm is not None and vm.uuid == operation.vm)
             )

@@ -43,7 +43,11 @@ def failed_drills(facts: Facts) -> Iterator[Problem]:
 
 def recent_failures(facts: Facts) -> Iterator[Problem]:
     """Report the operations that failed in the last hour, and have not been repeated since."""
-    latest = {_TITLES[found.kind].format(found): found for found in oldest_first(facts.state)}
+    latest = {
+        _TITLES[found.kind].format(found): found
+        for found in oldest_first(facts.state)
+        if found.kind is not OperationKind.OFFSITE_COPY  # the copy has its own entry
+    }
     for title, operation in latest.items():
         is_recent = facts.now_ms - operation.since_ms < FAILURE_SHOWN_MS
         has_failed = operation.state is OperationState.FAILED

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from blixard.model import offsite as o
@@ -64,8 +65,13 @@ def end_run(state: ClusterState, command: c.Command, body: o.EndOffsiteRun) -> R
     if (run.number, run.node) != (body.number, command.proposer) or not run.is_running:
         raise Refused(Code.CONFLICT, f"run {body.number} is not in progress on this node")
     run = replace(run, ended_ms=command.at_ms)
+    awaited, record = record.awaited, replace(record, awaited=UNSET)
     if body.result is not None:
-        run = replace(run, failures=0, message="", succeeded_ms=run.began_ms, result=body.result)
+        result = body.result if awaited is UNSET else _combined(awaited, body.result)
+        run = replace(run, failures=0, message="", succeeded_ms=run.began_ms, result=result)
+        # The caller that waits for the next run would otherwise be told that nothing was done.
+        if record.requested_ms and state.level >= o.OFFSITE_OPERATIONS_LEVEL:
+            record = replace(record, awaited=body.result)
     elif body.message:
         run = replace(run, failures=run.failures + 1, message=body.message[:MESSAGE_MAX])
     return _with_record(state, replace(record, run=run))
@@ -99,6 +105,16 @@ def end_run_audit_fields(
     if body.result is None:
         return ("failed" if body.message else "cancelled",)
     return f"copied={body.result.copied_backups}", f"deleted={body.result.deleted_backups}"
+
+
+def _combined(first: o.OffsiteResult, second: o.OffsiteResult) -> o.OffsiteResult:
+    return replace(
+        second,
+        copied_backups=first.copied_backups + second.copied_backups,
+        deleted_backups=first.deleted_backups + second.deleted_backups,
+        uploaded_bytes=first.uploaded_bytes + second.uploaded_bytes,
+        freed_bytes=first.freed_bytes + second.freed_bytes,
+    )
 
 
 def _audit_values(spec: o.OffsiteCopySpec) -> dict[str, str]:

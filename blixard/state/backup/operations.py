@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import Code, Reason
+from blixard.model.offsite import OFFSITE_OPERATIONS_LEVEL
 from blixard.model.operation import ENDED, OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import (
@@ -20,6 +21,7 @@ from blixard.model.replicated.backup_operations import (
 )
 from blixard.state.backup import coverage, drills, events
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 
@@ -28,6 +30,8 @@ _S = OperationState
 
 FINISHED_RETAINED = 500
 """The number of finished backup operations to retain."""
+OFFSITE_RUNS_RETAINED = 48
+"""How many of those may be off-site runs, which would otherwise displace the backups and drills."""
 
 
 def oldest_first(state: ClusterState) -> list[BackupOperationRecord]:
@@ -41,6 +45,12 @@ def begin(state: ClusterState, command: c.Command, body: BeginBackupOperation) -
     if new.id in table or new.id in state.operations:
         raise Refused(Code.CONFLICT, f"operation ID {new.id} is already in use: try again")
     finished = [operation for operation in oldest_first(state) if operation.ended]
+    if new.kind is OperationKind.OFFSITE_COPY:
+        if reason := level_blocker(state, OFFSITE_OPERATIONS_LEVEL):
+            raise Refused(Code.FAILED_PRECONDITION, reason)
+        for old in [run for run in finished if run.kind is new.kind][: 1 - OFFSITE_RUNS_RETAINED]:
+            finished.remove(old)
+            table = table.remove(old.id)
     for old in finished[: max(0, len(finished) - FINISHED_RETAINED + 1)]:
         table = table.remove(old.id)
     new = replace(
@@ -133,6 +143,8 @@ def audit_resource(before: ClusterState, body: Any) -> str:
         return f"vm/{body.operation.name}" if body.operation.detached else ""
     if (operation := before.backup_operations.get(body.id)) is None:
         return ""
+    if operation.kind is OperationKind.OFFSITE_COPY:  # the end of the run has its own record
+        return "" if isinstance(body, AdvanceBackupOperation) else f"offsite-copy/{operation.store}"
     if isinstance(body, AdvanceBackupOperation):
         has_own_record = operation.kind is not OperationKind.DRILL_BACKUP and (
             body.state is _S.COMPLETED or operation.schedule

@@ -13,8 +13,10 @@ from blixard.model.errors import BlixardError
 from blixard.model.schedule import Retention
 from tests.backups.offsite.conftest import PRUNE_IN_EACH_RUN, Sites
 from tests.support.network.faulty_http_proxy import faulty_proxy
+from tests.support.programs.command import run_command
 from tests.support.storage.s3 import Bucket
 from tests.support.vm.backups import BLOCK, seeded_bytes
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -123,3 +125,27 @@ def test_the_next_run_notices_a_vanished_pack(endpoint: str, sites: Sites) -> No
     assert [bool(b.damage) for b in site.client.vm_backups(store="offsite")] == [False, True]
     site.client.delete_vm_backups([newer.id], store="offsite")
     assert site.copy().backups == 1
+
+
+def test_a_run_can_be_followed_and_cancelled(endpoint: str, sites: Sites) -> None:
+    small_packs = "import blixard.backups.packs as packs; packs.PACK_BYTES = 1 << 20"
+    site = sites(Bucket(endpoint), prelude=small_packs)
+    site.set_up(rate_mib=1)
+    backup = site.back_up(1, blocks=1000)
+
+    def operation_command(*words: str) -> str:
+        done = run_command("--endpoint", site.daemon.endpoint, "operation", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    site.client.start_offsite_copy("offsite")
+    id_ = wait_until(lambda: site.client.offsite_copies()[0].operation)
+    wait_until(lambda: site.client.operation(id_).progress.bytes_done)
+    assert site.client.operation(id_).progress.bytes_total == backup.written_bytes
+    assert "off-site copy to offsite was cancelled" in operation_command("cancel", "offsite")
+    assert site.verify() == {}
+    site.change(rate_mib=0)
+    assert site.copy().uploaded_bytes < 1000 * BLOCK, "the uploaded packs are reused"
+    assert "bucket offsite is up to date" in operation_command("follow", "offsite")
+    assert id_ in operation_command("list")
+    assert site.verify() == {backup.id: ""}

@@ -32,7 +32,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels", "pool", "detach"},
     r.BackupVmRequest: {"detach"},
     r.DrillVmBackupRequest: set[str](),
-    r.ListOperationsRequest: {"tenant", "page_size", "page_token", "with_backups"},
+    r.ListOperationsRequest: {"tenant", "page_size", "page_token", "with_backups", "with_offsite"},
     r.CreateVmSnapshotRequest: {"disk_only"},
     r.AdmitMigrationRequest: {"native_tls"},
     r.MeasureVmRequest: {"probe_target", "probe_mib_per_second"},

@@ -8,7 +8,7 @@ import { useChanges } from "../../store/cluster.js";
 import { CopyDialog, DeleteDialog, PauseDialog, RunDialog, SET_COPY, specFacts } from "./offsite-dialogs.js";
 
 export function OffsiteCopies() {
-  const refresh = useChanges("offsite_copies");
+  const refresh = useChanges("offsite_copies", "backup_operations");
   const result = useCall("OffsiteCopyService/ListOffsiteCopies", {}, { every: 30_000, refresh });
   const create = html`<${Button} kind="primary" icon="plus" needs=${SET_COPY} onClick=${() => openDialog(CopyDialog, {})}>
     Create off-site copy
@@ -59,6 +59,7 @@ function OffsiteCopy({ copy }) {
     run.succeeded_ms > 0 && ["In the bucket", html`<a href=${catalog}>${count(backups, "backup")}</a>`],
     locked_until_ms > 0 && ["Locked until", dateTime(locked_until_ms)],
     state === "running" && ["Running on", run.node],
+    copy.operation && ["Operation", html`<a href=${href("operations", copy.operation)}>Show the progress</a>`],
     copy.next_at_ms > 0 && ["Next run", html`<${Time} ms=${copy.next_at_ms} />`],
   ];
   return html`<${Card} title=${spec.name} actions=${actions}>

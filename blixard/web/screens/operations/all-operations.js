@@ -7,14 +7,15 @@ import { isBackupKind } from "./describe.js";
 const LIST = "OperationService/ListOperations";
 
 /**
- * Returns the operations of all kinds by ID. Watch streams only the kinds that older clients know, so backups, restores
- * and drills are listed whenever Watch reports that they have changed.
+ * Returns the operations of all kinds by ID. Watch streams only the kinds that older clients know, so the other kinds
+ * are listed whenever Watch reports that they have changed.
  * @param {number} [limit] how many of the newest operations to list; 0 for all
  */
 export function useAllOperations(limit = 0) {
   const watched = useOperations();
   const refresh = useChanges("backup_operations");
-  const listed = useCall(LIST, can(LIST) ? { with_backups: true, page_size: limit } : null, { refresh }).data;
+  const request = { with_backups: true, with_offsite: true, page_size: limit };
+  const listed = useCall(LIST, can(LIST) ? request : null, { refresh }).data;
   return useMemo(() => {
     const backups = (listed?.operations ?? []).filter(isBackupKind);
     return new Map([...watched.values(), ...backups].map((operation) => [operation.id, operation]));

@@ -9,15 +9,16 @@ export function isRunning({ state }) {
 }
 
 /**
- * Returns whether the operation is a backup, a restore or a restore drill.
+ * Returns whether the operation is a backup, a restore, a restore drill or an off-site run.
  * @param {Operation} operation
  */
-export function isBackupKind({ backup }) {
-  return Boolean(backup);
+export function isBackupKind({ store }) {
+  return Boolean(store);
 }
 
 /** @param {Operation} operation */
-export function titleOf({ kind, name, source, volume }) {
+export function titleOf({ kind, name, source, volume, store }) {
+  if (kind === "offsite_copy") return `Copy backups to ${store}`;
   if (kind === "backup_vm") return `Back up ${name}`;
   if (kind === "restore_vm") return `Restore ${name}`;
   if (kind === "restore_disk") return `Restore the volume ${volume}`;
@@ -58,6 +59,7 @@ export function progressOf({ progress, steps }) {
 export function transferText({ progress, seconds_left }) {
   const parts = [
     progress.bytes_total > 0 && `${bytes(progress.bytes_done)} of ${bytes(progress.bytes_total)}`,
+    !progress.bytes_total && progress.bytes_done > 0 && bytes(progress.bytes_done),
     progress.bytes_per_second > 0 && rate(progress.bytes_per_second),
     seconds_left > 0 && `about ${duration(seconds_left)} left`,
   ];

@@ -14,6 +14,7 @@ function cancelSummary({ kind, name, source, schedule }) {
     return `The backup stops, and earlier backups are not affected.${schedule && ` The schedule ${schedule} will try again unless you pause it.`}`;
   }
   if (kind === "restore_vm" || kind === "restore_disk") return "The restore stops, and no VM or volume is changed.";
+  if (kind === "offsite_copy") return "The run stops. The next run reuses what was already uploaded.";
   if (kind === "drill_backup") return "The drill stops without a result, and its temporary VM is removed.";
   return "No further VMs are migrated. VMs that have already migrated stay on their new hosts.";
 }

@@ -13,7 +13,7 @@ export function CancelButton({ operation, small }) {
   return html`
     <${Button}
       small=${small}
-      needs="OperationService/CancelOperation"
+      needs=${operation.kind === "offsite_copy" ? "OffsiteCopyService/SetOffsiteCopy" : "OperationService/CancelOperation"}
       disabled=${operation.cancelling}
       aria-label=${`Cancel: ${titleOf(operation)}`}
       onClick=${() => openDialog(CancelDialog, { operation })}

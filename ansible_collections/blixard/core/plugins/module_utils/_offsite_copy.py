@@ -75,7 +75,7 @@ def _run(client: Client, name: str) -> dict:
         if copy["state"] == "paused":
             break
         time.sleep(POLL_SECONDS)
-    raise ApiError("conflict", f"off-site copy {name} was changed or deleted during the run: run the task again")
+    raise ApiError("conflict", f"off-site copy {name} was changed, deleted or cancelled during the run: run the task again")
 
 
 def _diff_fields(copy: dict | None) -> dict | None:

@@ -33,8 +33,9 @@ def info(client, params):
             "node": params["node"] or "",
             "running": params["running"],
         }
-        if params["with_backups"]:  # older daemons refuse the field, even if it is false
-            request["with_backups"] = True
+        for option in ("with_backups", "with_offsite"):
+            if params[option]:  # older daemons refuse the field, even if it is false
+                request[option] = True
         found = client.call(LIST, request)["operations"]
     if params["wait"]:
         end = time.monotonic() + params["wait_timeout"]

@@ -122,6 +122,10 @@ offsite_copy:
     overdue:
       description: Whether no run has succeeded although one has been due for six hours.
       type: bool
+    operation:
+      description: ID of the current run's operation, for M(blixard.core.blixard_operation); empty between runs.
+      type: str
+      version_added: "0.17.0"
     run:
       description: >-
         The last run. C(message) explains a failure. C(succeeded_ms) is when the last successful run

@@ -32,6 +32,11 @@ options:
     type: bool
     default: false
     version_added: "0.16.0"
+  with_offsite:
+    description: Also list the runs of off-site copies.
+    type: bool
+    default: false
+    version_added: "0.17.0"
   wait:
     description: Wait until the operations have finished, regardless of their outcome.
     type: bool
@@ -92,6 +97,7 @@ operations:
       description: >-
         V(migrate_vm) for one VM. V(drain_node), V(return_vms) or V(balance_cluster) for several
         VMs. V(backup_vm), V(restore_vm), V(restore_disk) or V(drill_backup) for work on a backup.
+        V(offsite_copy) for a run of an off-site copy.
       type: str
       sample: drain_node
     state:
