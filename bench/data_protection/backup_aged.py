@@ -98,8 +98,8 @@ class _AgedStore:
 
     def __init__(self, node: InProcessNode, *, quick: bool) -> None:
         self._node, self._node_ctx = node, node.pipeline.node_ctx
-        self._kept, self._page_size = (25, PAGE_SIZE // 10) if quick else (365, PAGE_SIZE)
-        self._list_count = 2 if quick else _LISTS_PER_GIB
+        self._kept, self._page_size = (55, PAGE_SIZE // 4) if quick else (365, PAGE_SIZE)
+        self._list_count = 4 if quick else _LISTS_PER_GIB
         self._disks: dict[str, SyntheticDisk] = {}
         self._at_ms = self._node_ctx.now_ms() - (self._kept + RUNS + 2) * _DAY_MS
 

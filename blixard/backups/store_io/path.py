@@ -129,9 +129,11 @@ class StorePath:
         directories.
         """
         try:
-            return [os.fsdecode(name) for name in self._call(Operation.LIST).names]
+            names = self._call(Operation.LIST).names
         except FileNotFoundError:
             return []
+        # Decoding all names at once is several times as fast.
+        return os.fsdecode(b"/".join(names)).split("/") if names else []
 
     def sizes(self, names: Sequence[str]) -> dict[str, int]:
         """Return the sizes of these entries of a directory. Missing entries are omitted."""

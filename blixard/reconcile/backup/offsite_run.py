@@ -49,6 +49,7 @@ from blixard.state.nodes.state_backup import pack
 
 PRUNE_INTERVAL_MS = 6 * 3_600_000
 """The minimum time between two prunings of a bucket, each of which goes through its index."""
+_INCOMPLETE = "an off-site run found that its manifest or its chunks are missing or damaged"
 _BEST = Retention(last=1)
 """Keeps only the newest backup, the last good backup and the last backup that passed a drill."""
 
@@ -184,7 +185,7 @@ class _Run:
             self._back_up_state()
         if self._last_check.fingerprint != self._fingerprint():
             self._last_check = LastCheck(pruned_at_ms=self._last_check.pruned_at_ms)
-            self._note_incomplete(self._copier.repair(self._stored))
+            self._repair()
         wanted = self._retained(self._available | self._stored, self._damaged - self._available)
         existing, new = wanted & self._stored, wanted - self._stored
         self._estimated_bytes = self._copied_bytes + self._retention.estimated_bytes(new)
@@ -223,6 +224,14 @@ class _Run:
             if until <= time.time():
                 delete_unless_locked(path)
 
+    def _repair(self) -> None:
+        """Replace lost chunks, and update the marks that runs have set."""
+        self._note_incomplete(self._copier.repair(self._stored))
+        for label in self._damaged - self._incomplete.keys():
+            if marks.backup_damage(self._directory, label) == _INCOMPLETE:
+                marks.set_backup_damage(self._directory, label, "")
+                self._damaged.remove(label)
+
     def _copy(self, label: BackupLabel) -> None:
         try:
             if self._copier.copy(label, is_new=True):
@@ -252,7 +261,7 @@ class _Run:
         """Mark backups as damaged, so that they displace no intact backup."""
         self._incomplete |= errors
         for label in errors.keys() - self._damaged:
-            marks.set_backup_damage(self._directory, label, f"the backup {errors[label]}")
+            marks.set_backup_damage(self._directory, label, _INCOMPLETE)
             self._damaged.add(label)
 
     def _report(self, copied_bytes: int) -> None:
@@ -289,7 +298,10 @@ class _Run:
         cluster_id, now = self._ports.state().cluster_id, time.time()
         # The backups of another cluster may be all that is left of that cluster.
         owned = {each for each in self._stored if self._retention.cluster_of(each) == cluster_id}
-        expired = sorted(owned - self._retained(owned, damaged))
+        kept = self._retained(owned, damaged)
+        if self._incomplete:  # only the index says so, and the missing packs may come back
+            kept |= self._retained(owned, damaged - self._incomplete.keys())
+        expired = sorted(owned - kept)
         locks = self._writer.locks(map(store.directory.manifest_path, expired), now)
         unlocked = {each for each, until in zip(expired, locks, strict=True) if until <= now}
         # Do not rely on the cache for the backups to delete, or for the best backups that remain.
@@ -319,14 +331,16 @@ class _Run:
             )
             check = LastCheck(prune_at=next_at, pruned_at_ms=now_ms)
             if not is_complete and not self._incomplete:
-                self._note_incomplete(self._copier.repair(self._stored))
+                self._repair()
         is_complete &= self._stored.isdisjoint(self._incomplete)
         check = replace(check, fingerprint=self._fingerprint() if is_complete else "")
         save_last_check(self._bucket.cache, check)
         return freed_bytes
 
     def _fingerprint(self) -> str:
-        return fingerprint(self._stored - self._retention.unreadable, self._copier.chunks)
+        """Name a damaged backup twice, so that new damage changes the result."""
+        damaged = self._stored & (self._damaged | self._retention.unreadable)
+        return fingerprint([*self._stored, *damaged], self._copier.chunks)
 
     def _retained(
         self,

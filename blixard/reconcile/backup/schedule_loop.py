@@ -181,9 +181,8 @@ class ScheduleLoop:
             with _internal_errors_translated():
                 warnings = await self._backups.take(schedule, uuid, backup)
         except BlixardError as error:
-            # A full store may hold backups that were deleted before this daemon started.
             is_full = error.code is Code.RESOURCE_EXHAUSTED and error.field == "store"
-            await self._free_space(schedule, uuid, force=is_full)
+            await self._free_space(schedule, uuid, is_full=is_full)
             await self._end_run(run, "", error.message)
         else:
             await self._end_run(run, backup, *warnings, await self._prune(schedule, uuid))
@@ -216,17 +215,20 @@ class ScheduleLoop:
         error = retention_error or pruning_error
         return error and f"failed to prune older backups: {error}"
 
-    async def _free_space(self, schedule: ScheduleRecord, uuid: str, *, force: bool = False) -> str:
-        """Prune the store unless more backups follow. Return an error message, or ''."""
+    async def _free_space(
+        self, schedule: ScheduleRecord, uuid: str, *, is_full: bool = False
+    ) -> str:
+        """Prune the store if it is full or no backups follow. Return an error message, or ''."""
         store = schedule.spec.store
         self._writing.pop(uuid, None)
         attempts = self._since_pruning.setdefault(store, set())
         # If the backups take longer than the schedule's interval, some backup is always due.
         if (schedule.name, uuid) not in attempts and self._has_more_backups(store):
             attempts.add((schedule.name, uuid))
-            return ""
+            return await _error_of(self._backups.free_space(schedule)) if is_full else ""
         attempts.clear()
-        return await _error_of(self._backups.free_space(schedule, force=force))
+        # A full store may hold the chunks of backups that were deleted before this daemon started.
+        return await _error_of(self._backups.free_space(schedule, force=is_full))
 
     def _has_more_backups(self, store: str) -> bool:
         ports, now_ms = self._ports, self._ports.now_ms()

@@ -127,6 +127,27 @@ def test_the_next_run_notices_a_vanished_pack(endpoint: str, sites: Sites) -> No
     assert site.copy().backups == 1
 
 
+def test_a_backup_whose_pack_is_missing_for_a_while_is_not_deleted(
+    endpoint: str, sites: Sites
+) -> None:
+    bucket = Bucket(endpoint)
+    site = sites(bucket)
+    site.set_up(keep=Retention(last=2))
+    older = site.back_up(1)
+    site.copy()
+    (pack,), newer = bucket.object_keys("packs"), site.back_up(2)
+    site.copy()
+    site.client.delete_vm_backups([older.id])
+    data = bucket.read(pack)
+    bucket.s3.delete_object(Bucket=bucket.name, Key=pack)
+    with pytest.raises(BlixardError, match=f"backup {older.id} of web1 in offsite"):
+        site.copy()
+    bucket.write(pack, data)
+    site.copy()
+    assert not any(backup.damage for backup in site.client.vm_backups(store="offsite"))
+    assert site.verify() == {older.id: "", newer.id: ""}
+
+
 def test_a_run_can_be_followed_and_cancelled(endpoint: str, sites: Sites) -> None:
     small_packs = "import blixard.backups.packs as packs; packs.PACK_BYTES = 1 << 20"
     site = sites(Bucket(endpoint), prelude=small_packs)
