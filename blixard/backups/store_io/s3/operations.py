@@ -189,9 +189,12 @@ class BucketOperations:
 
     def _stamp(self, key: str) -> bytes:
         try:
-            return "/".join(map(str, self._version(key))).encode()
+            version = self._version(key)
         except FileNotFoundError:
             return b""
+        # Some servers change the time of a version when its lock is extended.
+        identity = version.modified_at if version.id in {"", "null"} else version.id
+        return f"{version.size}/{identity}".encode()
 
     def _read_start(self, length: int, key: str) -> tuple[int, bytes]:
         try:
