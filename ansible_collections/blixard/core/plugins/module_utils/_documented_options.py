@@ -335,6 +335,7 @@ MODULES = {
         'node': {'type': 'str'},
         'running': {'type': 'bool', 'default': False},
         'with_backups': {'type': 'bool', 'default': False},
+        'with_offsite': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': False},
         'wait_timeout': {'type': 'float', 'default': 604800.0},
     },
