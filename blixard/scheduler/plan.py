@@ -14,11 +14,11 @@ from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState
 from blixard.scheduler.backup.coverage import vm_change_warnings
+from blixard.scheduler.migration.clone_placement import place_clone
 from blixard.scheduler.placement.filters import choose_node, no_node_error, node_verdicts
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
-from blixard.scheduler.vm.clone_placement import place_clone
 from blixard.scheduler.vm.labels import with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState

@@ -26,7 +26,7 @@ from blixard.reconcile.ha.bmc_check_loop import BmcCheckLoop
 from blixard.reconcile.ha.bmc_fencing import ask_bmc
 from blixard.reconcile.ha.bmc_ports import BmcPorts
 from blixard.reconcile.ha.leader_loop import HaLeaderLoop, HaPorts
-from blixard.reconcile.migration.clone_loop import CloneMigrationLoop
+from blixard.reconcile.drain.clone_loop import CloneMigrationLoop
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.services.base.node_context import PeerCaller
 

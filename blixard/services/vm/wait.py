@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
-from blixard.scheduler.vm.clone_placement import waiting_message
+from blixard.scheduler.migration.clone_placement import waiting_message
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console import LineSearch, watch_directory
 from blixard.services.views import pending_changes

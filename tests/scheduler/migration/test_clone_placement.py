@@ -15,8 +15,8 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.clones import CLONE_PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
+from blixard.scheduler.migration.clone_placement import plan_clone_migration, waiting_message
 from blixard.scheduler.plan import plan_vm
-from blixard.scheduler.vm.clone_placement import plan_clone_migration, waiting_message
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.cluster import ClusterState
 from blixard.state.migration import operations

@@ -12,7 +12,7 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError
 from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.outcomes import raise_if_refused
-from blixard.scheduler.vm.clone_placement import plan_clone_migration
+from blixard.scheduler.migration.clone_placement import plan_clone_migration
 from blixard.state.vm.clone_targets import unplaced_clones
 
 _log = structlog.get_logger(__name__)
