@@ -19,6 +19,7 @@ from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.liveness_loop import LivenessLoop, LivenessPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.balancing_loop import BalancingLoop, LatestLoad
+from blixard.reconcile.drain.clone_loop import CloneMigrationLoop
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.drain.steps import ConcurrencyLimits
@@ -26,7 +27,6 @@ from blixard.reconcile.ha.bmc_check_loop import BmcCheckLoop
 from blixard.reconcile.ha.bmc_fencing import ask_bmc
 from blixard.reconcile.ha.bmc_ports import BmcPorts
 from blixard.reconcile.ha.leader_loop import HaLeaderLoop, HaPorts
-from blixard.reconcile.drain.clone_loop import CloneMigrationLoop
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.services.base.node_context import PeerCaller
 

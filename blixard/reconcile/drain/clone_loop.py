@@ -8,7 +8,8 @@ from collections.abc import Callable
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model.errors import BlixardError
 from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.outcomes import raise_if_refused
@@ -34,7 +35,9 @@ class CloneMigrationLoop:
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started."""
-        self._task = spawn(self._run(), name="clone migrations", on_failure=self._on_failure)
+        self._task = spawn_restarting(
+            self._run, name="clone migrations", on_failure=self._on_failure
+        )
 
     async def close(self) -> None:
         """Stop the loop. The next leader takes over."""

@@ -22,8 +22,8 @@ from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
 from blixard.model.vm_fields import BY_NAME, SETTINGS, FieldType, differing
 from blixard.model.volume import Volume, VolumeRecord, VolumeState
-from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.migration import clone_placement
+from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import DeclaredVm
 from blixard.services.base.revisions import image_revision
 from blixard.services.base.yaml_text import dump
