@@ -48,6 +48,7 @@ _WEB_HEADER = """\
  * @property {string} label Empty if the field has no plain control in the form.
  * @property {string} unit
  * @property {boolean} changeable
+ * @property {unknown} default The value for a new VM. Null if it depends on other settings.
  * @property {unknown} empty The value in a spec without the setting. Null for a compound field.
  * @property {{value: string, label: string}[]} choices
  */
@@ -140,6 +141,7 @@ def _web_row(field: Field) -> dict[str, object]:
         "label": field.label,
         "unit": _SHORT_UNITS.get(field.unit, field.unit),
         "changeable": field.change is not Change.NEVER,
+        "default": field.default,
         "empty": field.empty if field in SETTINGS else None,
         "choices": [
             {"value": value, "label": field.choice_labels.get(value, value)}

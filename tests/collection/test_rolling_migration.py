@@ -37,7 +37,7 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
     code, planned = hosts.run("--check")
     assert code == 0, planned
     assert (cluster.calls, hosts.reboots) == ([], [])
-    assert "web1 to node2: 1.0 GiB" in planned
+    assert re.search(r"(?m)^ +web1 to node2: 1.0 GiB$", planned)
     assert "pinned: 4 migrations, 4.0 GiB, about 40 s" in planned
     assert "none:   3 migrations, 3.0 GiB, about 30 s" in planned
 

@@ -51,6 +51,12 @@ def test_the_advice_follows_the_loss_of_hosts(ui: Ui, cluster: WebCluster) -> No
     for problem in cluster.client.problems().problems:
         expect(page.get_by_role("link", name=f"View: {problem.summary}")).to_be_visible()
     assert_accessible(page)
+    size_mib = cluster.client.pool("nas").nodes[0].size_mib
+    size = page.evaluate("async (size) => (await import('./lib/format.js')).mib(size)", size_mib)
+    expect(page.get_by_role("link", name="Pool storage")).to_contain_text(f"of {size}")
+    press(page, "Fail over: VM pooled")
+    expect(page.get_by_label("I have made sure")).not_to_be_checked()
+    press(page, "Cancel")
 
     page.get_by_role("link", name="View: VM pooled").click()
     expect(page.get_by_text("The VM is on a shared pool")).to_be_visible()

@@ -35,10 +35,12 @@ def test_the_form_creates_a_vm_with_an_account_and_notes(
     ui: Ui, cluster: WebCluster, name: str
 ) -> None:
     page = ui.open(f"/create-vm?image={IMAGE}")
-    fill(page, **{"spec.name": name, "spec.description": NOTES})
+    sections = page.locator("fieldset h2").all_inner_texts()
+    assert sections[2:4] == ["Network", "First boot (cloud-init)"]
     for label in ("Memory", "Root disk"):
         field = page.get_by_label(label, exact=True)
         expect(field).to_have_attribute("placeholder", re.compile(r"\d.[MG]iB"))
+    fill(page, **{"spec.name": name, "spec.description": NOTES})
     fill(page, user="Anna Smith", password="correct horse")
     expect(page.locator("[name=user]")).to_have_accessible_description(re.compile("not a valid"))
     expect(page.locator("[data-confirm]")).to_be_disabled()

@@ -1,7 +1,7 @@
 // Equivalents of the calls for backups, backup stores and backup schedules.
 
 import { joinWords } from "../lib/words.js";
-import { bulkCommand, command, duration, isEmpty, nonEmpty, pairs, task } from "./values.js";
+import { bulkCommand, command, duration, isEmpty, nonEmpty, pairs, repair, task } from "./values.js";
 
 /** @typedef {import("./values.js").Mapping} Mapping */
 
@@ -196,6 +196,7 @@ export const BACKUP_MAPPINGS = {
   },
 
   "VmService/DeleteVmBackups": ({ name, backups, store, node, data_lost }) => {
+    if (!name && isEmpty(backups)) return repair(`Prune the store ${store}`, "vm backup prune", [], { store, node });
     if (!name || isEmpty(backups)) throw new Error("The task and the command need the VM's name and the backups.");
     return {
       task: task("Delete backups of", name, "backup", {

@@ -1,6 +1,6 @@
 // Equivalents of the calls for nodes, rebalancing, high availability, old disks and operations.
 
-import { bulkCommand, command, duration, nonEmpty, task } from "./values.js";
+import { bulkCommand, command, duration, nonEmpty, repair, task } from "./values.js";
 
 /** @typedef {import("./values.js").Mapping} Mapping */
 
@@ -61,6 +61,15 @@ export const CLUSTER_MAPPINGS = {
       commands: [command("cluster placement", [], Object.fromEntries(flags))],
     };
   },
+
+  "ClusterService/RaisePlatform": () => ({
+    task: task("Update", "the CPU baseline", "cluster", { raise_platform: true }),
+    commands: [command("cluster platform", [], { raise: true })],
+  }),
+  "MemberService/ResyncState": ({ name, source }) =>
+    repair(`Resync ${name}`, "cluster resync", [name], { from: source }),
+  "MemberService/RenewMemberCertificate": ({ name }) =>
+    repair(`Renew the certificate of ${name}`, "cert renew", [name]),
 
   "ClusterService/SetRestorePause": ({ resume }) => ({
     task: task(resume ? "Resume" : "Pause", "backups and cleanup", "restore_pause", {

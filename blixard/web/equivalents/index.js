@@ -71,7 +71,7 @@ function groups(items, keyOf) {
  */
 function mergeTasks(tasks) {
   const [{ verb, subject, module, options }] = tasks;
-  const action = `blixard.core.blixard_${module}`;
+  const action = module.includes(".") ? module : `blixard.core.blixard_${module}`;
   const differs = (/** @type {string} */ option) =>
     tasks.some((task) => JSON.stringify(task.options[option]) !== JSON.stringify(options[option]));
   const varying = Object.keys(options).filter(differs);

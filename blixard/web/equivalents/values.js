@@ -4,7 +4,7 @@
  * @typedef {object} Task
  * @property {string} verb The beginning of the task's name, such as "Stop".
  * @property {string} subject The rest of the task's name, such as "web1".
- * @property {string} module The module's name, without "blixard.core.blixard_".
+ * @property {string} module The module's name, without "blixard.core.blixard_". Other collections' modules have their full name.
  * @property {Record<string, unknown>} options
  */
 
@@ -101,4 +101,18 @@ export function command(verb, args, flags = {}) {
  */
 export function bulkCommand(verb, name, flags = {}) {
   return { verb, args: [name], flags, takesSeveral: true };
+}
+
+/**
+ * A one-time repair has no module, because it describes no desired state. Its task runs the CLI.
+ * @param {string} title
+ * @param {string} verb
+ * @param {string[]} args
+ * @param {Record<string, string>} flags
+ * @returns {Equivalent}
+ */
+export function repair(title, verb, args, flags = {}) {
+  const options = Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`);
+  const argv = ["blixard", ...verb.split(" "), ...args, ...options];
+  return { task: task(title, "", "ansible.builtin.command", { argv }), commands: [command(verb, args, flags)] };
 }

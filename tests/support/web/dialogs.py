@@ -37,3 +37,12 @@ def confirm(dialog: Locator) -> None:
 def row(page: Page, table: str, text: str) -> Locator:
     """Return the rows of a table that contain a text."""
     return page.get_by_role("table", name=table).get_by_role("row").filter(has_text=text)
+
+
+def open_remedy(page: Page, command: str) -> None:
+    """Open the dialog that a problem's button would open if the remedy advised this command."""
+    script = """async (text) => {
+        const { remediesOf } = await import("./screens/overview/remedies.js");
+        await remediesOf(text)[0].open();
+    }"""
+    page.evaluate(script, f"run 'blixard {command}'")

@@ -209,10 +209,11 @@ def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
 @scenario("vm.recreate-disk pool.adopt")
 def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
     client, common = cluster.client, directory.parent
-    spec = PoolSpec(name="nas", path=str(common), shared=True, plain_directory=True, nodes=("n1",))
+    spec = PoolSpec(
+        name="strays", path=str(common), shared=True, plain_directory=True, nodes=("n1",)
+    )
     client.set_pool(spec)
-    wait_until(lambda: not client.pool("nas").nodes[0].problem, "the pool works")
-    add_image(cluster, directory, "base")
+    wait_until(lambda: not client.pool("strays").nodes[0].problem, "the pool works")
     client.create_vm(VmSpec(name="db", image="base", disks=(DiskSpec("data", 8),)), on_node="n1")
     client.wait_vm("db", [WaitCondition.DEFINED])
     wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
@@ -222,14 +223,17 @@ def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
     client.start_vm("db")
     wait_until(lambda: client.vm("db").status.state.value == "failed", "the start has failed")
     recreated = {"volume/data": {"lost": False}, "vm/db": {"state": "stopped"}}
-    adopted = {"volume/found": {"pool": "nas", "size_mib": 8}}
+    adopted = {"volume/found": {"pool": "strays", "size_mib": 8}}
     yield [
         Case("vm.recreate-disk", "/vms/db", ["Recreate disk"], {"confirmation": "db"}, recreated),
         Case(
             "pool.adopt",
             "/pools",
-            [("Actions for nas", "Orphaned disks")],
+            [("Actions for strays", "Orphaned disks")],
             {"spec.name": "found"},
             adopted,
         ),
     ]
+    client.delete_volume("found")
+    wait_until(lambda: not client.pool("strays").disks, "the pool is empty")
+    client.delete_pool("strays")  # A later scenario creates a pool at the same path.

@@ -28,6 +28,7 @@ from tests.web.equivalents import (
     cluster_scenarios,
     faults,
     offsite_scenarios,
+    remedy_scenarios,
     storage_scenarios,
     vm_scenarios,
 )
@@ -45,7 +46,13 @@ WAYS = ("button", "ansible", "cli")
 SETTLE_SECONDS = 120
 SCENARIOS = {
     name: value
-    for module in (vm_scenarios, storage_scenarios, offsite_scenarios, cluster_scenarios)
+    for module in (
+        vm_scenarios,
+        storage_scenarios,
+        offsite_scenarios,
+        remedy_scenarios,
+        cluster_scenarios,
+    )
     for name, value in vars(module).items()
     if isinstance(value, Scenario)
 }

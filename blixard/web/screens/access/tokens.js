@@ -164,9 +164,9 @@ function SecretDialog({ name, text, onClose }) {
   <//>`;
 }
 
-/** @param {{token: TokenRow, onClose: () => void}} props */
-function RevokeDialog({ token, onClose }) {
-  const own = token.isOwn ? " You are signed in with this token, and will be signed out." : "";
+/** @param {{token: Schema<"Token">, onClose: () => void}} props */
+export function RevokeDialog({ token, onClose }) {
+  const own = token.id === useIdentity()?.token_id ? " You are signed in with this token, and will be signed out." : "";
   return html`<${ChangeDialog} kind="token.revoke" title=${`Revoke ${token.name}`} confirm="Revoke" danger
     method="TokenService/RevokeToken" request=${{ id: token.id }} context=${{ token_name: token.name }}
     summary=${`The token will stop working at once, and its open consoles and streams will end.${own}`}

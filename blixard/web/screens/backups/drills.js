@@ -43,7 +43,7 @@ export function CheckFields({ form, onChange, prefix = "" }) {
   `;
 }
 
-/** @param {{backup: Schema<"VmBackup">, onClose: () => void}} props */
+/** @param {{backup: import("../vm/backup-dialogs.js").BackupChoice, onClose: () => void}} props */
 export function DrillDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
   const [form, setForm] = useState(checksFormOf);
   const checks = checksOf(form);
@@ -52,7 +52,7 @@ export function DrillDialog({ backup: { id, name, store, created_at_ms }, onClos
   return html`
     <${ChangeDialog}
       kind="backup.drill"
-      title="Drill the backup of ${name} from ${dateTime(created_at_ms)}"
+      title=${id ? `Drill the backup of ${name} from ${dateTime(created_at_ms)}` : `Drill a backup of ${name}`}
       confirm="Start the drill"
       method="VmService/DrillVmBackup"
       request=${checks && { name, backup: id, store, ...checks }}

@@ -17,6 +17,7 @@ import {
 import { capitalize, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
+import { UnscheduledVms } from "./coverage.js";
 import { DeleteDialog, PauseDialog, PruneDialog, ScheduleDialog, SET_SCHEDULE } from "./schedule-dialogs.js";
 import { describeRetention, describeSelection, describeTimes } from "./schedule-text.js";
 
@@ -25,7 +26,7 @@ const MAX_LISTED_VMS = 20;
 
 /** @param {Schema<"ScheduledVm">} vm */
 function needsAttention(vm) {
-  return vm.overdue || vm.state === "failed" || vm.state === "missing";
+  return vm.overdue || vm.drill_problem !== "" || vm.state === "failed" || vm.state === "missing";
 }
 
 /** @type {Column<Schema<"ScheduledVm">>[]} */
@@ -35,7 +36,8 @@ const COLUMNS = [
     id: "state",
     label: "State",
     cell: (vm) => html`<${State} value=${vm.overdue && vm.state !== "failed" ? "overdue" : vm.state} />
-      ${vm.message && html`<div class="small muted">${vm.message}</div>`}`,
+      ${vm.message && html`<div class="small muted">${vm.message}</div>`}
+      ${vm.drill_problem && html`<div class="small text-danger">Drill overdue: ${vm.drill_problem}</div>`}`,
   },
   {
     id: "last",
@@ -50,6 +52,14 @@ const COLUMNS = [
     cell: (vm) => html`<${Time} ms=${vm.retry_at_ms || vm.due_at_ms} />`,
   },
 ];
+
+/** @type {Column<Schema<"ScheduledVm">>} */
+const DRILL_COLUMN = {
+  id: "drill",
+  label: "Last drill",
+  wide: true,
+  cell: (vm) => html`<${Time} ms=${vm.drill_at_ms} />`,
+};
 
 /** @param {{refresh: unknown}} props */
 export function Schedules({ refresh }) {
@@ -72,7 +82,7 @@ export function Schedules({ refresh }) {
             A schedule backs up VMs at fixed times, and deletes the backups that you no longer need.
           <//>
         <//>`;
-  return html`<${Loaded} result=${result}>${body}<//>`;
+  return html`<${UnscheduledVms} /><${Loaded} result=${result}>${body}<//>`;
 }
 
 /** @param {{schedule: Schema<"BackupSchedule">}} props */
@@ -122,7 +132,7 @@ function Schedule({ schedule }) {
     <div class="grid two">
       <${Facts} items=${facts} />
       <div class="plan-table">
-        <${Table} label=${`VMs of ${spec.name}`} columns=${COLUMNS} rows=${isLong ? troubled : vms} empty=${empty} />
+        <${Table} label=${`VMs of ${spec.name}`} columns=${spec.drill ? [...COLUMNS, DRILL_COLUMN] : COLUMNS} rows=${isLong ? troubled : vms} empty=${empty} />
       </div>
     </div>
   <//>`;

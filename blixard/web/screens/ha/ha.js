@@ -110,7 +110,7 @@ function Status({ status, without }) {
 }
 
 /** @param {{onClose: () => void}} props */
-function ArmDialog({ onClose }) {
+export function ArmDialog({ onClose }) {
   /** @param {Schema<"HaStatusReply">} reply */
   const plan = (reply) =>
     reply.changed

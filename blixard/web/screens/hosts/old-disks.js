@@ -74,7 +74,7 @@ export function OldDisks({ node = "" }) {
 }
 
 /** @param {{disk: Schema<"OldDisk">, onClose: () => void}} props */
-function DeleteOldDiskDialog({ disk, onClose }) {
+export function DeleteOldDiskDialog({ disk, onClose }) {
   const [dataLost, setDataLost] = useState(false);
   const summary = html`<p>
       The data that ${disk.name} wrote on ${disk.node} after its last replication will be lost permanently.
@@ -101,7 +101,7 @@ function returnPlan({ recovery, changed }) {
 }
 
 /** @param {{disk: Schema<"OldDisk">, onClose: () => void}} props */
-function ReturnDialog({ disk: { id, vm_name: name }, onClose }) {
+export function ReturnDialog({ disk: { id, vm_name: name }, onClose }) {
   // The host is fixed when the dialog opens, so that the confirmation cannot apply to another host.
   const [node] = useState(useVm(name)?.node ?? "");
   const isUnreachable = Boolean(useNodes().get(node)?.silent_since_ms);

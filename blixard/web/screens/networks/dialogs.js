@@ -30,10 +30,10 @@ function requestFor(spec, old) {
   return changed.length ? { spec, update_mask: changed } : null;
 }
 
-/** @param {{base?: {spec: Spec, revision: number}, onClose: () => void}} props Without `base`, the dialog creates a network. */
-export function NetworkDialog({ base, onClose }) {
+/** @param {{base?: {spec: Spec, revision: number}, nodes?: string[], onClose: () => void}} props Without `base`, the dialog creates a network. */
+export function NetworkDialog({ base, nodes, onClose }) {
   const old = base?.spec;
-  const [values, setValues] = useState(old ?? BLANK);
+  const [values, setValues] = useState({ ...(old ?? BLANK), ...(nodes && { nodes }) });
   const [kind, setKind] = useState(values.bridge ? "bridge" : "vxlan");
   const isBridge = kind === "bridge";
   const unused = isBridge ? { subnet: "", mtu: 0 } : { bridge: "", vlan: 0, trunk: "" };

@@ -120,7 +120,9 @@ function WebhookFields({ spec, bind, isNew, secrets, onSecrets }) {
 /** @param {{old?: Spec, names?: string[], onClose: () => void}} props Without `old`, the dialog creates a target. */
 export function TargetDialog({ old, names = [], onClose }) {
   const [spec, setSpec] = useState(old ?? BLANK);
-  const [secrets, setSecrets] = useState(/** @type {Secrets} */ ({ password: "", url: "", headers: {}, routing_key: "" }));
+  const [secrets, setSecrets] = useState(
+    /** @type {Secrets} */ ({ password: "", url: "", headers: {}, routing_key: "" }),
+  );
   /** @type {Bind} */
   const bind = (field) => ({
     name: `spec.${field}`,

@@ -25,10 +25,10 @@ import { DELETE, DeleteDialog, SET, TargetDialog } from "./dialogs.js";
 const TEST = "NotificationService/SendTestNotification";
 
 /** @param {string} name */
-async function sendTest(name) {
+export async function sendTest(name, sender = "") {
   toast({ tone: "info", title: `Sending a test message to ${name}`, expires: true });
   try {
-    const { node } = await call(TEST, { name });
+    const { node } = await call(TEST, { name, node: sender });
     toast({ tone: "ok", title: `${name} has accepted a test message from ${node}` });
   } catch (error) {
     toast({ tone: "danger", title: "The test has failed", message: asApiError(error).message });

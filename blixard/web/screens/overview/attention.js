@@ -1,16 +1,14 @@
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { href } from "../../app/router.js";
-import { Button, Card, errorText, Icon } from "../../components/index.js";
+import { Button, Card, errorText, Icon, toast } from "../../components/index.js";
 import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
 import { useProblems } from "../../store/problems.js";
-import { ResumeButton } from "./resume.js";
+import { COMMAND, remediesOf } from "./remedies.js";
 
 const TONES = { critical: "danger", warning: "warn", info: "info" };
 const SHOWN_PER_KIND = 3;
-/** A quoted command. The capturing group makes `split` return the commands at the odd positions. */
-const COMMAND = /(?<!\w)'([^']+)'(?!\w)/;
 
 /**
  * Returns the screen that shows a problem's subject.
@@ -33,10 +31,13 @@ function linkOf({ kind, subject, node }, hasHostPage) {
     case "volume":
       return href("volumes");
     case "schedule":
+      return href("backups", "schedules");
     case "store":
       return href("backups");
     case "notification-target":
       return href("notifications");
+    case "token":
+      return href("access");
     case "offsite-copy":
       return href("backups", "offsite");
     default:
@@ -53,6 +54,21 @@ function withCommands(message) {
     .map((part, position) => (position % 2 ? html`<code>${part}</code>` : part));
 }
 
+/** @param {{remedy: import("./remedies.js").Remedy, title: string}} props */
+function RemedyButton({ remedy: { label, needs, open }, title }) {
+  // A ref instead of a disabled button, which would lose the focus that the dialog returns.
+  const isOpening = useRef(false);
+  const onClick = async () => {
+    if (isOpening.current) return;
+    isOpening.current = true;
+    await open().catch((error) =>
+      toast({ tone: "danger", title: "The remedy is not available", message: errorText(error) }),
+    );
+    isOpening.current = false;
+  };
+  return html`<${Button} small needs=${needs} aria-label=${`${label}: ${title}`} onClick=${onClick}>${label}<//>`;
+}
+
 /** @param {{problem: Schema<"Problem">}} props */
 function Row({ problem }) {
   const tone = TONES[problem.severity];
@@ -65,8 +81,8 @@ function Row({ problem }) {
         <strong>${title}</strong>
         ${problem.detail && html`<div class="muted">${withCommands(problem.detail)}</div>`}
         <div>${withCommands(problem.remedy)}.</div>
+        <div class="remedies">${remediesOf(problem.remedy).map((remedy) => html`<${RemedyButton} remedy=${remedy} title=${title} />`)}</div>
       </div>
-      ${problem.kind === "restore_pause" && html`<${ResumeButton} />`}
       <${Button} small href=${link} aria-label=${`View: ${title}`}>View<//>
     </li>
   `;

@@ -10,6 +10,7 @@ import { ImageAdvice } from "../images/no-images.js";
 import { BusiestVms, RecentChanges } from "./activity.js";
 import { Attention } from "./attention.js";
 import { Hosts } from "./hosts.js";
+import { PoolStorage } from "./pools.js";
 
 /** @typedef {{vms: Schema<"VmSummary">[], nodes: Schema<"Node">[], usage: Map<string, Schema<"Usage">>}} Facts */
 
@@ -46,7 +47,7 @@ function Figures({ vms, nodes, usage }) {
   };
   const hostUsage = html`
     <${UsageStat} label="CPU" used=${sum(samples, (host) => (host.cpus * host.cpu_percent) / 100)} total=${cpus} detail=${`of ${count(cpus, "CPU")}`} />
-    ${capacity("Memory", "memory")}${capacity("Storage", "storage")}
+    ${capacity("Memory", "memory")}${capacity("Host storage", "storage")}<${PoolStorage} />
   `;
   // A tenant may not see the usage of hosts.
   const allocation = html`

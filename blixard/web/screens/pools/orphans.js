@@ -13,16 +13,16 @@ function diskOption({ uuid, is_volume, size_mib, in_use, recorded_as, error }) {
   return { value: uuid, label: `${is_volume ? "Volume" : "Root disk"} ${uuid} (${notes.filter(Boolean).join(", ")})` };
 }
 
-/** @param {{pool: string, onClose: () => void}} props */
-export function AdoptDialog({ pool, onClose }) {
+/** @param {{pool: string, initial?: {uuid?: string, name?: string}, onClose: () => void}} props */
+export function AdoptDialog({ pool, initial = {}, onClose }) {
   const result = useCall("PoolService/ListOrphanedDisks", { name: pool });
-  const [uuid, setUuid] = useState("");
-  const [name, setName] = useState("");
+  const [uuid, setUuid] = useState(initial.uuid ?? "");
+  const [name, setName] = useState(initial.name ?? "");
   const [uefi, setUefi] = useState(false);
   const [secureBoot, setSecureBoot] = useState(false);
   const [tpm, setTpm] = useState(false);
   const disks = result.data?.disks ?? [];
-  const disk = disks.find((listed) => listed.uuid === uuid) ?? disks[0];
+  const disk = disks.find((listed) => listed.uuid === uuid) ?? (initial.uuid ? undefined : disks[0]);
   const isNewVm = disk && !disk.is_volume && !disk.recorded_as;
   const spec = { name, ...(isNewVm && { tpm, ...(uefi && { firmware: "uefi", secure_boot: secureBoot }) }) };
   const fields = () =>

@@ -84,11 +84,22 @@ export function TakeBackupDialog({ name, stores, store: initialStore, onClose })
   `;
 }
 
+/**
+ * The backup to use. An empty ID leaves the choice to the cluster, and the time is 0 if it is unknown.
+ * @typedef {Pick<Schema<"VmBackup">, "id" | "name" | "store" | "created_at_ms">} BackupChoice
+ */
+
+/** @param {number} ms */
+function asOf(ms) {
+  return ms ? ` as of ${dateTime(ms)}` : "";
+}
+
 /** @param {Schema<"RestoreVmProgress">} reply */
-function restorePlan({ vm }) {
+function restorePlan({ vm, backup }) {
   if (!vm) return null;
   const { name, vcpus = 0, memory_mib = 0, disk_mib = 0, disks = [] } = vm.spec;
   const facts = [
+    ["Backup", backup],
     ["VM", `${name} on ${vm.node}`],
     ["Hardware", `${count(vcpus, "vCPU")}, ${mib(memory_mib)} of memory, ${mib(disk_mib)} root disk`],
     disks.length > 0 && ["Volumes", disks.map(({ volume }) => volume).join(", ")],
@@ -96,16 +107,16 @@ function restorePlan({ vm }) {
   return html`<${Facts} items=${facts} />`;
 }
 
-/** @param {BackupDialogProps} props */
-export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
+/** @param {{backup: BackupChoice, initial?: {replace?: boolean, keepVolumes?: boolean, start?: boolean, newName?: string}, onClose: () => void}} props */
+export function RestoreDialog({ backup: { id, name, store, created_at_ms }, initial = {}, onClose }) {
   const existing = useVm(name);
-  const [mode, setMode] = useState("new");
+  const [mode, setMode] = useState(initial.replace ? "replace" : "new");
   const [pool, setPool] = useState("");
-  const [newName, setNewName] = useState(existing ? `${name}-restored` : name);
+  const [newName, setNewName] = useState(initial.newName ?? (existing ? `${name}-restored` : name));
   const [node, setNode] = useState("");
-  const [start, setStart] = useState(false);
+  const [start, setStart] = useState(initial.start ?? false);
   const [keepIdentity, setKeepIdentity] = useState(false);
-  const [keepVolumes, setKeepVolumes] = useState(false);
+  const [keepVolumes, setKeepVolumes] = useState(initial.keepVolumes ?? false);
   const [dropLabels, setDropLabels] = useState(false);
   const [hostIsOff, setHostIsOff] = useState(false);
   const hosts = useHostOptions("Automatic");
@@ -132,7 +143,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
   return html`
     <${ChangeDialog}
       kind="backup.restore"
-      title="Restore ${name} as of ${dateTime(created_at_ms)}"
+      title="Restore ${name}${asOf(created_at_ms)}"
       confirm="Restore"
       danger=${replace}
       typeToConfirm=${replace ? name : ""}
@@ -171,23 +182,26 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
   `;
 }
 
-/** @param {Schema<"VmBackup">} backup */
+/** @param {{volumes: string[]}} backup */
 export function diskOptions({ volumes }) {
   return [{ value: "", label: "Root disk" }, ...volumes.map((name) => ({ value: name, label: `Volume ${name}` }))];
 }
 
 /** @param {Schema<"RestoreVmDiskProgress">} reply */
-function restoreDiskPlan({ volume }) {
+function restoreDiskPlan({ volume, backup }) {
   if (!volume) return null;
-  const facts = [["New volume", `${volume.name} on ${volume.node}, ${mib(volume.size_mib)}`]];
+  const facts = [
+    ["Backup", backup],
+    ["New volume", `${volume.name} on ${volume.node}, ${mib(volume.size_mib)}`],
+  ];
   return html`<${Facts} items=${facts} />`;
 }
 
-/** @param {BackupDialogProps} props */
-export function RestoreDiskDialog({ backup, onClose }) {
+/** @param {{backup: BackupChoice & {volumes: string[]}, initial?: {disk: string, volume: string}, onClose: () => void}} props */
+export function RestoreDiskDialog({ backup, initial, onClose }) {
   const { id, name, store, created_at_ms } = backup;
-  const [disk, setDisk] = useState("");
-  const [volume, setVolume] = useState(`${name}-restored`);
+  const [disk, setDisk] = useState(initial?.disk ?? "");
+  const [volume, setVolume] = useState(initial?.volume ?? `${name}-restored`);
   const [pool, setPool] = useState("");
   const [node, setNode] = useState("");
   const hosts = useHostOptions("Automatic");
@@ -195,7 +209,7 @@ export function RestoreDiskDialog({ backup, onClose }) {
   return html`
     <${ChangeDialog}
       kind="backup.restore-disk"
-      title="Restore a disk of ${name} as of ${dateTime(created_at_ms)}"
+      title="Restore a disk of ${name}${asOf(created_at_ms)}"
       confirm="Restore"
       method="VmService/RestoreVmDisk"
       request=${volume ? request : null}

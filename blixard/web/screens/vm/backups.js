@@ -40,7 +40,7 @@ import { BadVerdict } from "./recovery-points.js";
 function columnsFor({ vm, allows }) {
   /** @param {Backup} backup */
   const menu = (backup) => {
-    const opens = (/** @type {typeof RestoreDialog} */ dialog) => () => openDialog(dialog, { backup });
+    const opens = (/** @type {typeof VerifyBackupDialog} */ dialog) => () => openDialog(dialog, { backup });
     const items = [
       allows("VmService/RestoreVm") && { label: "Restore", icon: "restore", onSelect: opens(RestoreDialog) },
       allows("VmService/RestoreVmDisk") && {

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
+import { VM_FIELDS } from "../../api/vm-fields.js";
 import { href, navigate } from "../../app/router.js";
 import {
   Button,
@@ -25,10 +26,11 @@ import { createRequest } from "./form-request.js";
 import {
   bind,
   choiceField,
-  GeneralSection,
   HardwareSection,
   IoLimitsSection,
   imageReferences,
+  NetworkSection,
+  NotesSection,
   PlacementSection,
   plainRows,
   ResourcesSection,
@@ -41,6 +43,19 @@ const INSTALLATION_DISK_MIB = 64 * 1024;
 
 /** @typedef {{draft: Draft, set: (changes: Draft) => void, images: Schema<"Image">[]}} SourceProps */
 
+/**
+ * Returns the sizes for empty fields. The dry run also has them, but begins only when the VM has a name.
+ * @param {Draft} draft
+ * @param {Schema<"Image">[]} images
+ */
+function defaultSizes(draft, images) {
+  const image = images[imageReferences(images).indexOf(draft.image ?? "")];
+  const disk_mib = image && Math.ceil(image.virtual_size_bytes / 2 ** 20);
+  // Windows has larger defaults, which only the dry run reports.
+  if (draft.os?.startsWith("windows")) return { disk_mib };
+  return { vcpus: VM_FIELDS.vcpus.default, memory_mib: VM_FIELDS.memory_mib.default, disk_mib };
+}
+
 /** @param {SourceProps} props */
 function ImageFields({ draft, set, images }) {
   const references = imageReferences(images.filter(({ is_iso }) => !is_iso));
@@ -48,7 +63,6 @@ function ImageFields({ draft, set, images }) {
     <div class="form-row">
       <${SelectField} label="Image" required options=${[{ value: "", label: "Choose an image" }, ...references]} ...${bind({ draft, set }, "image")} />
       ${choiceField({ draft, set }, "os", "Operating system")}
-      ${choiceField({ draft, set }, "image_streaming", "Streaming")}
     </div>
   `;
 }
@@ -104,23 +118,29 @@ function CreateForm({ images, image, installs }) {
     onDone: () => navigate(href("vms", name)),
   });
   const set = (/** @type {Draft} */ changes) => setDraft((old) => ({ ...old, ...changes }));
-  const props = { draft, set, isNew: true, installs, defaults: change.dryRun.reply?.planned?.spec };
+  const defaults = change.dryRun.reply?.planned?.spec ?? defaultSizes(draft, images);
+  const props = { draft, set, isNew: true, installs, defaults };
   return html`
     <${VmForm} change=${change} confirm="Create VM" cancel=${href("vms")}>
-      <${GeneralSection} draft=${draft} set=${set} isNew>
-        <div class="form-row">
-          <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
-          <${TenantField} value=${tenant} onChange=${setTenant} />
+      <${Card} title="General">
+        <div class="stack">
+          <div class="form-row">
+            <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
+            <${TenantField} value=${tenant} onChange=${setTenant} />
+          </div>
+          <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} />
         </div>
-        <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} />
       <//>
-      <${ResourcesSection} ...${props} images=${images} tenant=${tenant || tenants[0] || "default"} />
-      <${IoLimitsSection} ...${props} />
+      <${ResourcesSection} ...${props} />
+      <${NetworkSection} ...${props} tenant=${tenant || tenants[0] || "default"} />
       ${firstBoot.section(plainRows(props, "first_boot"))}
+      <${NotesSection} ...${props} />
+      <${IoLimitsSection} ...${props} />
       <${PlacementSection} ...${props}>
         ${hosts.length > 1 && html`<${SelectField} label="Host" name="on_node" options=${hosts} value=${node} onChange=${setNode} />`}
       <//>
-      <${HardwareSection} ...${props}>
+      <${HardwareSection} ...${props} images=${images}>
+        ${!installs && choiceField({ draft, set }, "image_streaming", "Streaming")}
         <${Checkbox} label="Start the VM after creating it" name="state" value=${start} onChange=${setStart} />
       <//>
     <//>

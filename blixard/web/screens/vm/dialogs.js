@@ -44,9 +44,9 @@ export function useHostOptions(automatic, except) {
   return [{ value: "", label: automatic }, ...options.sort((a, b) => a.value.localeCompare(b.value))];
 }
 
-/** @param {VmDialogProps} props */
-export function MigrateDialog({ vm: { name, node, state }, onClose }) {
-  const [target, setTarget] = useState("");
+/** @param {VmDialogProps & {to?: string}} props */
+export function MigrateDialog({ vm: { name, node, state }, to = "", onClose }) {
+  const [target, setTarget] = useState(to);
   const [offline, setOffline] = useState(false);
   const [force, setForce] = useState(false);
   const [limit, setLimit] = useState(/** @type {number | null} */ (null));

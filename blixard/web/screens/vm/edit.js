@@ -6,9 +6,10 @@ import { html } from "../../lib/html.js";
 import { VmForm } from "./form.js";
 import { updateRequest } from "./form-request.js";
 import {
-  GeneralSection,
   HardwareSection,
   IoLimitsSection,
+  NetworkSection,
+  NotesSection,
   PlacementSection,
   ResourcesSection,
 } from "./form-sections.js";
@@ -52,11 +53,12 @@ function EditForm({ name, spec, revision, tenant, pending }) {
   const props = { draft, set: (/** @type {Draft} */ changes) => setDraft((old) => ({ ...old, ...changes })) };
   return html`
     <${VmForm} change=${change} confirm="Save" cancel=${href("vms", name)}>
-      <${GeneralSection} ...${props} />
-      <${ResourcesSection} ...${props} images=${images} tenant=${tenant} />
+      <${ResourcesSection} ...${props} />
+      <${NetworkSection} ...${props} tenant=${tenant} />
+      <${NotesSection} ...${props} />
       <${IoLimitsSection} ...${props} />
       <${PlacementSection} ...${props} />
-      <${HardwareSection} ...${props} />
+      <${HardwareSection} ...${props} images=${images} />
     <//>
   `;
 }

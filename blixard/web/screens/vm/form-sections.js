@@ -104,12 +104,11 @@ export function imageReferences(images) {
 }
 
 /** @param {SectionProps} props */
-export function GeneralSection(props) {
-  const { draft, set, children } = props;
+export function NotesSection(props) {
+  const { draft, set } = props;
   return html`
-    <${Card} title="General">
+    <${Card} title="Description and labels">
       <div class="stack">
-        ${children}
         ${plainRows(props, "identity")}
         <${ParsedField}
           label="Labels"
@@ -127,13 +126,13 @@ export function GeneralSection(props) {
   `;
 }
 
-/** @param {SectionProps & {images: Schema<"Image">[], tenant: string}} props A new VM has at least one interface. */
+/** @param {SectionProps} props */
 export function ResourcesSection(props) {
-  const { draft, set, defaults, images, tenant, isNew = false } = props;
+  const { draft, set, defaults } = props;
   const volumes = useCall("VolumeService/ListVolumes", {}).data?.volumes ?? [];
-  const networks = [...useNodes().values()].flatMap((node) => node.networks);
+  const placeholder = props.isNew ? "Automatic" : "Unchanged";
   const sizeField = (/** @type {"memory_mib" | "disk_mib"} */ field, /** @type {string} */ label) =>
-    html`<${SizeField} label=${label} placeholder="Default" defaultMib=${defaults?.[field]} ...${bind({ draft, set }, field)} />`;
+    html`<${SizeField} label=${label} placeholder=${placeholder} defaultMib=${defaults?.[field]} ...${bind({ draft, set }, field)} />`;
   return html`
     <${Card} title="CPU, memory and disks">
       <div class="stack">
@@ -142,31 +141,13 @@ export function ResourcesSection(props) {
             label="vCPUs"
             name="spec.vcpus"
             min="1"
-            placeholder=${defaults?.vcpus ?? "Default"}
+            placeholder=${defaults?.vcpus ?? placeholder}
             value=${draft.vcpus ?? null}
             onChange=${(/** @type {number | null} */ vcpus) => set({ vcpus: vcpus ?? undefined })}
           />
           ${sizeField("memory_mib", "Memory")}${!props.installs && sizeField("disk_mib", "Root disk")}
         </div>
-        <${SizeField}
-          label="Maximum memory"
-          name="spec.max_memory_mib"
-          placeholder="Same as the memory"
-          hint="A running VM's memory can grow to this size without a restart."
-          value=${draft.max_memory_mib}
-          onChange=${(max_memory_mib = 0) => set({ max_memory_mib })}
-        />
-        <${CpuModelField} ...${bind(props, "cpu_model", "")} />
-        ${plainRows(props, "cpu_and_memory", "storage")}
         <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
-        ${
-          !props.installs &&
-          html`<div class="form-row">
-            <${DiscField} label="CD-ROM" images=${images} ...${bind(props, "cdrom", "")} />
-            <${DiscField} label="Drivers disc" images=${images} ...${bind(props, "drivers", "")} />
-          </div>`
-        }
-        <${BootOrderField} ...${bind(props, "boot_order", [])} />
         <${VolumeRows}
           disks=${draft.disks ?? []}
           volumes=${volumes.filter((volume) => !volume.attached_to).map((volume) => volume.name)}
@@ -174,6 +155,14 @@ export function ResourcesSection(props) {
         />
       </div>
     <//>
+  `;
+}
+
+/** @param {SectionProps & {tenant: string}} props A new VM has at least one interface. */
+export function NetworkSection(props) {
+  const { draft, set, tenant, isNew = false } = props;
+  const networks = [...useNodes().values()].flatMap((node) => node.networks);
+  return html`
     <${Card} title="Network" subtitle="“user” is outbound only. On “nat”, VMs and their host also reach each other.">
       <div class="stack">
         <${NicRows}
@@ -227,12 +216,31 @@ export function PlacementSection(props) {
   `;
 }
 
-/** @param {SectionProps} props */
+/** @param {SectionProps & {images: Schema<"Image">[]}} props */
 export function HardwareSection(props) {
+  const { draft, set, images } = props;
   const revision = bind(props, "hardware_revision", 0);
   return html`
     <${Card} title="Hardware and start">
       <div class="stack">
+        <${SizeField}
+          label="Maximum memory"
+          name="spec.max_memory_mib"
+          placeholder="Same as the memory"
+          hint="A running VM's memory can grow to this size without a restart."
+          value=${draft.max_memory_mib}
+          onChange=${(max_memory_mib = 0) => set({ max_memory_mib })}
+        />
+        <${CpuModelField} ...${bind(props, "cpu_model", "")} />
+        ${plainRows(props, "cpu_and_memory", "storage")}
+        ${
+          !props.installs &&
+          html`<div class="form-row">
+            <${DiscField} label="CD-ROM" images=${images} ...${bind(props, "cdrom", "")} />
+            <${DiscField} label="Drivers disc" images=${images} ...${bind(props, "drivers", "")} />
+          </div>`
+        }
+        <${BootOrderField} ...${bind(props, "boot_order", [])} />
         ${plainRows(props, "hardware")}
         <${SelectField}
           label="Hardware revision"

@@ -5,6 +5,7 @@ import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../compone
 import { count, mib, number, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
+import { backupFacts } from "../backups/coverage.js";
 import { describeBootOrder } from "./boot-fields.js";
 import { StreamingProgress } from "./streaming.js";
 
@@ -110,6 +111,7 @@ function Details({ vm }) {
     ["Labels", html`<${Labels} labels=${spec.labels} />`],
     placement && ["Placement", placement],
     status.ha && ["High availability", html`<${State} value=${status.ha.state} />`],
+    ...(status.backup ? backupFacts(status.backup) : []),
     status.crash_restarts > 0 && ["Crashes", count(status.crash_restarts, "automatic restart")],
     ["Created", html`<${Time} ms=${vm.created_at_ms} />`],
     ["UUID", html`<span class="mono">${vm.uuid}</span>`],

@@ -1,6 +1,7 @@
 import { Badge, HostLink, Labels, Meter, None, State, VmLink } from "../../components/index.js";
 import { bytes, mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { LastBackup } from "../backups/coverage.js";
 import { nameKey, naturalKey } from "./arrange.js";
 import { problemsOf } from "./problems.js";
 
@@ -53,7 +54,7 @@ export const COLUMNS = [
     id: "tenant",
     label: "Tenant",
     width: "6rem",
-    from: 1380,
+    from: 740,
     cell: (vm) => vm.tenant,
     sort: (vm) => vm.tenant,
   },
@@ -61,7 +62,7 @@ export const COLUMNS = [
     id: "cpu",
     label: "CPU",
     width: "7.5rem",
-    from: 740,
+    from: 900,
     descendingFirst: true,
     cell: (vm, usage) =>
       usage ? html`<${Meter} label=${`CPU of ${vm.name}`} value=${usage.cpu_percent} max=${100} />` : html`<${None} />`,
@@ -71,7 +72,7 @@ export const COLUMNS = [
     id: "memory",
     label: "Memory",
     width: "5.75rem",
-    from: 740,
+    from: 1000,
     descendingFirst: true,
     cell: (_, usage) => (usage ? bytes(usage.memory_used_bytes) : html`<${None} />`),
     sort: (_, usage) => usage?.memory_used_bytes ?? -1,
@@ -80,7 +81,7 @@ export const COLUMNS = [
     id: "size",
     label: "Size",
     width: "8.75rem",
-    from: 1160,
+    from: 1560,
     descendingFirst: true,
     cell: (vm) => html`<span class="muted">${vm.vcpus} vCPU · ${mib(vm.memory_mib)}</span>`,
     sort: (vm) => vm.memory_mib * 1024 + vm.vcpus,
@@ -89,12 +90,29 @@ export const COLUMNS = [
     id: "address",
     label: "Address",
     width: "8.75rem",
-    from: 900,
+    from: 1000,
     cell: ({ addresses }) =>
       addresses.length
         ? html`<span class="mono" title=${addresses.join("\n")}>${addresses[0]}</span>`
         : html`<${None} />`,
     sort: (vm) => naturalKey(vm.addresses[0] ?? "~"),
   },
-  { id: "labels", label: "Labels", width: "18%", from: 1000, cell: (vm) => html`<${Labels} labels=${vm.labels} />` },
+  {
+    id: "backup",
+    label: "Last backup",
+    width: "8.25rem",
+    from: 740,
+    cell: (vm) => html`<${LastBackup} backup=${vm.backup} />`,
+    sort: (vm) => vm.backup?.last?.at_ms ?? 0,
+  },
+  { id: "labels", label: "Labels", width: "15%", from: 1160, cell: (vm) => html`<${Labels} labels=${vm.labels} />` },
 ];
+
+/**
+ * Returns the columns to show. Unless the list is wide, the tenant takes the place of the memory usage.
+ * @param {boolean} hasTenants
+ */
+export function columnsFor(hasTenants) {
+  if (!hasTenants) return COLUMNS.filter(({ id }) => id !== "tenant");
+  return COLUMNS.map((column) => (column.id === "memory" ? { ...column, from: 1380 } : column));
+}

@@ -40,6 +40,7 @@ export function Filters({ q, group, facets }) {
   const states = [
     { value: "", label: "All states" },
     { value: "problem:any", label: "Needs attention" },
+    { value: "backup:unscheduled", label: "No backup schedule" },
     ...facets.states.map((state) => ({ value: `state:${state}`, label: words(state) })),
   ];
   const nodes = [
@@ -60,7 +61,7 @@ export function Filters({ q, group, facets }) {
   return html`
     <div class="toolbar vm-list-bar">
       <${SearchInput} label="Filter VMs" placeholder="Filter by name, address or label:env=prod" value=${q} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
-      <${TermSelect} label="State" q=${q} fields=${["state", "problem"]} options=${states} />
+      <${TermSelect} label="State" q=${q} fields=${["state", "problem", "backup"]} options=${states} />
       <${TermSelect} label="Host" q=${q} fields=${["node", "host"]} options=${nodes} />
       ${facets.tenants.length > 1 && html`<div class="wide-only"><${TermSelect} label="Tenant" q=${q} fields=${["tenant"]} options=${tenants} /></div>`}
       <${SelectField} label="Group by" hideLabel options=${groupings} value=${group} onChange=${(/** @type {string} */ group) => setQuery({ group })} />

@@ -15,6 +15,8 @@ const FIELDS = {
     const [key = "", ...rest] = value.split("=");
     return Object.hasOwn(vm.labels, key) && (!rest.length || vm.labels[key] === rest.join("="));
   },
+  backup: ({ backup }, value) =>
+    value === "unscheduled" ? backup?.scheduled === false : value === "none" && Boolean(backup) && !backup?.last,
   problem: (vm, value) => PROBLEMS.some((problem) => (value === "any" || value === problem.id) && problem.affects(vm)),
 };
 

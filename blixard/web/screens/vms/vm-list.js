@@ -8,7 +8,7 @@ import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
 import { nameKey, sortVms, toLines } from "./arrange.js";
 import { BulkActions, hasBulkActions } from "./bulk-actions.js";
-import { COLUMNS } from "./columns.js";
+import { COLUMNS, columnsFor } from "./columns.js";
 import { ExportButton } from "./export-dialog.js";
 import { Filters, useFacets } from "./filters.js";
 import { vmFilter } from "./query.js";
@@ -75,7 +75,7 @@ export default function VmList({ query: { q = "", group = "", sort = "name" } })
   const selection = useSelection(matching, lines);
   const facets = useFacets(all);
   const hasTenants = facets.tenants.length > 1;
-  const columns = useMemo(() => COLUMNS.filter(({ id }) => id !== "tenant" || hasTenants), [hasTenants, identity]);
+  const columns = useMemo(() => columnsFor(hasTenants), [hasTenants, identity]);
 
   /** @param {string} value */
   const toggleGroup = (value) => {

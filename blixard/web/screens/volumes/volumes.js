@@ -199,7 +199,7 @@ function ProtectionDialog({ volume: { name, deletion_protection: isProtected }, 
 }
 
 /** @param {VolumeDialogProps} props */
-function DeleteDialog({ volume, onClose }) {
+export function DeleteDialog({ volume, onClose }) {
   return html`<${ChangeDialog} kind="volume.delete" title=${`Delete ${volume.name}`} confirm="Delete" danger dryRun
     method=${APPLY} request=${{ name: volume.name, absent: true }} typeToConfirm=${volume.name}
     success=${`Deleted the volume ${volume.name}`} onClose=${onClose}>

@@ -1,0 +1,85 @@
+"""The buttons under "Needs attention"."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import pytest
+from playwright.sync_api import expect
+
+from blixard.model.schedule import BackupScheduleSpec
+from tests.services.problems.test_rules import CASES, after
+from tests.support.remedies import advised_commands
+from tests.support.web.accessibility import assert_accessible
+from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import change, confirm, open_remedy, press
+from tests.web.conftest import Ui
+
+pytestmark = pytest.mark.long
+
+LABELS = """async (texts) => {
+    const { remediesOf } = await import("./screens/overview/remedies.js");
+    return texts.map((text) => remediesOf(text).map((remedy) => remedy.label));
+}"""
+WITHOUT_BUTTON = {
+    r"(vm|volume) update ": "one of several steps around a restore",
+}
+
+
+def test_each_advised_change_has_a_button(ui: Ui) -> None:
+    remedies = {problem.remedy for *_, steps in CASES for problem in after(*steps).problems()}
+    commands = sorted({shlex.join(words) for text in remedies for words in advised_commands(text)})
+    # A change without a button also suppresses the next step's button. A query does not.
+    texts = [f"run 'blixard {command}' and 'blixard vm start a'" for command in commands]
+    labels = dict(zip(commands, ui.open().evaluate(LABELS, texts), strict=True))
+    excused = re.compile("|".join(WITHOUT_BUTTON))
+    assert [text for text in commands if not labels[text] and not excused.match(text)] == []
+    assert labels["vm restart web"] == ["Restart", "Start"]
+
+
+def test_a_command_that_is_not_fully_understood_has_no_button(ui: Ui) -> None:
+    texts = [
+        "run 'blixard vm start NAME'",
+        "run 'blixard vm backup restore web --replace --later-option'",
+        "run 'blixard vm update status --no-volumes' and 'blixard vm start status'",
+    ]
+    assert ui.open().evaluate(LABELS, texts) == [[], [], []]
+
+
+def test_buttons_clear_their_problems(ui: Ui, cluster: WebCluster) -> None:
+    client = cluster.client
+    client.cordon_node("n3")
+    client.set_backup_schedule(BackupScheduleSpec(name="typo", labels={"a": "b"}, at=("02:30",)))
+    viewer, page = ui.open(user="viewer"), ui.open()
+    expect(viewer.get_by_text("Schedule typo selects no VM")).to_be_visible()
+    expect(viewer.locator(".remedies button")).to_have_count(0)
+    assert_accessible(page)
+    for label, kind in (("Uncordon", "host.uncordon"), ("Pause schedule", "schedule.pause")):
+        press(page, label)
+        confirm(change(page, kind))
+        expect(page.get_by_role("button", name=label)).to_have_count(0)
+    assert client.backup_schedule("typo").spec.paused
+    client.delete_backup_schedule("typo")
+
+
+def test_a_dialog_starts_with_the_options_of_its_command(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open()
+    for command in (
+        "vm start sandbox",
+        "vm restart web-1",
+        "vm resume staging",
+        "vm stop web-1 --force",
+        "vm migrate web-1 --to n2",
+        "vm backup restore db-1 --name db-copy",
+        "volume delete scratch",
+        "network update dmz --node n1 --node n2",
+        "node return n2 --uncordon",
+        "node drain n2",
+        "cluster ha arm",
+        f"token revoke {cluster.client.tokens()[0].id}",
+    ):
+        open_remedy(page, command)
+        words = r"[\s\\=]+".join(command.split())
+        expect(page.locator("[data-equivalent=cli]")).to_contain_text(re.compile(words))
+        page.get_by_role("button", name="Cancel").click()
