@@ -41,7 +41,8 @@ def test_token_diff_shows_the_lifetime(task: Task) -> None:
     assert created["diff"]["after"] == planned.replace(
         "(assigned on creation)", created["token"]["id"]
     )
-    replaced = token(check=True, ttl=None, regenerate="always")["diff"]
+    assert "unlimited" not in token(check=True, ttl=None, regenerate="always")["diff"]["after"]
+    replaced = token(check=True, ttl="0", regenerate="always")["diff"]
     assert replaced["before"] == created["diff"]["after"]
     assert 'ttl: "unlimited"' in replaced["after"]
 

@@ -78,7 +78,7 @@ def test_commands_drill_detach_and_schedule(
     for words, outcome in (
         ("create web1", "is in store"),
         ("restore web1 --name second", "the restore of second from backup"),
-        ("restore-disk web1 --to rescue", "the restore of volume rescue from backup"),
+        ("restore-disk web1 --to salvage", "the restore of volume salvage from backup"),
     ):
         follow = run(f"vm backup {words} --detach").partition("has started: blixard ")[2]
         assert outcome in run(" ".join(follow.split()[:3]))

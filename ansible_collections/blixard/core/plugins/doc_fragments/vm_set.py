@@ -192,7 +192,8 @@ options:
       placement: &id012
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
-            VM. Changing the rules does not migrate any VM.
+            VM, and the task warns if it removes a rule by omitting it. Changing the rules does not migrate
+            any VM.
           - A group is a name that VMs of the same tenant share.
         type: dict
         suboptions:
@@ -201,36 +202,33 @@ options:
               - Anti-affinity groups. VMs in the same group must be on different nodes.
             type: list
             elements: str
-            default: []
           together:
             description:
               - Affinity groups. VMs in the same group must be on the same node.
             type: list
             elements: str
-            default: []
           prefer_apart:
             description:
               - Like O(vms[].placement.apart), but a preference instead of a requirement.
             type: list
             elements: str
-            default: []
           prefer_together:
             description:
               - Like O(vms[].placement.together), but a preference instead of a requirement.
             type: list
             elements: str
-            default: []
           node_labels:
             description:
               - Labels that the node must have.
             type: dict
-            default: {}
       protect: &id013
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
           - Replication can be changed while the VM runs. The task does not wait for the first replica.
             C(status.protection) in RV(blixard.core.blixard_vm#module:vm) shows the progress.
+          - An omitted suboption keeps its value. For a VM without replicas, the defaults are one replica
+            and an interval of one minute.
         type: dict
         version_added: 0.10.0
         suboptions:
@@ -238,13 +236,11 @@ options:
             description:
               - Number of replicas, at most V(3). V(0) removes all replicas.
             type: int
-            default: 1
           every:
             description:
               - Replication interval, such as V(30s) or V(5m). A failover can lose the writes of this
                 interval (RPO).
             type: str
-            default: 1m
             aliases:
               - every_seconds
       force: &id014

@@ -50,7 +50,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         result = change_result(f"schedule {name}", _diff_fields(old), None, check_mode)
         return dict(result, schedule=None, warnings=warnings)
     given = _given_fields(params)
-    if old is not None and not given and params["tenant"] in (None, old["tenant"]):
+    if old is not None and not given:
+        require_owner(f"schedule {name}", old, params["tenant"])
         reply = {"schedule": old, "warnings": []}  # an empty mask would mean all fields
     else:
         request = dict(masked_request(name, given), tenant=params["tenant"] or "")

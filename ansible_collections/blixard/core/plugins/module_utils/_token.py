@@ -17,6 +17,7 @@ from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds
 
 CREATE, REVOKE = "TokenService/CreateToken", "TokenService/RevokeToken"
+_DELEGATED_ROLES = ("admin", "auditor")
 _PERMISSION_FIELDS = ("role", "tenants", "delegated")
 
 
@@ -36,13 +37,16 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
             client.call(REVOKE, {"id": old["id"]})
         return _result(params, old, None, check_mode)
     wanted = _desired_token(params, old)
-    request = dict(wanted, ttl_seconds=seconds("ttl", params["ttl"] or "0"))
+    request = dict(wanted, ttl_seconds=seconds("ttl", params["ttl"]) if params["ttl"] else _lifetime(old))
     if old and not _must_replace(params, old, wanted):
         return _result(params, old, old, check_mode)
     if not params["dest"] and not no_log:
         message = "the new secret would be logged: set no_log: true on the task, or write it to a file with dest"
         raise ApiError("invalid_argument", message)
     if check_mode:
+        if wanted["delegated"] and wanted["role"] not in _DELEGATED_ROLES:  # the method has no dry run
+            message = f"a delegated token requires role {' or '.join(_DELEGATED_ROLES)}"
+            raise ApiError("invalid_argument", message, field="role")
         planned = dict(wanted, id="", created_at_ms=0, expires_at_ms=0, revoked=False)
         return _result(params, old, planned, check_mode, request["ttl_seconds"])
     if not params["dest"]:
@@ -96,6 +100,11 @@ def _desired_token(params: dict, old: dict | None) -> dict:
     base = old or {"role": None, "tenants": [], "delegated": False}
     rights = {key: base[key] if params[key] is None else params[key] for key in _PERMISSION_FIELDS}
     return dict(rights, name=params["name"], tenants=sorted(set(rights["tenants"])))
+
+
+def _lifetime(token: dict | None) -> int:
+    """Return a token's lifetime in seconds, or 0 if there is no token or it never expires."""
+    return (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token and token["expires_at_ms"] else 0
 
 
 def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
@@ -154,7 +163,7 @@ def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool, 
 
 def _diff_fields(token: dict, planned_ttl: int = 0) -> dict:
     """Return the token's fields for the diff. In check mode a new token has no ID and no times yet."""
-    ttl = (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token["expires_at_ms"] else planned_ttl
+    ttl = _lifetime(token) or planned_ttl
     size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0)
     return {
         "id": token["id"] or "(assigned on creation)",

@@ -23,6 +23,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
 )
 from ansible_collections.blixard.core.plugins.module_utils._usage import with_vm_usage
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS, SPEC_FIELDS
+from ansible_collections.blixard.core.plugins.module_utils._vm_suboptions import complete_suboptions
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
 
 _KIND_PARSERS = {"size": mib, "duration": seconds, "byte_rate": mib_per_second, "bit_rate": mbit_per_second}
@@ -70,6 +71,7 @@ def ensure(client, params, check_mode):
     params = dict(params, state=STATE_ALIASES.get(params["state"], params["state"]))
     name, state = params["name"], params["state"]
     conditions = _conditions(params)
+    params, warnings = complete_suboptions(params, lambda vm_name: find(client, vm_name))
     request = _request(with_user_data(params), check_mode)
     began = time.monotonic()
     try:
@@ -87,7 +89,7 @@ def ensure(client, params, check_mode):
             **_planned_result(request, _PLACEHOLDER_REPLY),
             "diff": changes,
         }
-    result = _result(name, reply)
+    result = _result(name, dict(reply, warnings=[*reply.get("warnings", ()), *warnings]))
     if params["new_name"] and not check_mode:
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
@@ -211,6 +213,8 @@ def info(client, params):
         if tenant:
             request["tenant"] = tenant
         vms = client.call("VmService/ListVms", request)["vms"]
+    # The API returns no user data. As the value of an option, its empty string would erase the user data.
+    vms = [dict(vm, spec=dict(vm["spec"], user_data=None)) if vm.get("user_data_sha256") else vm for vm in vms]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
     result = {"changed": False, "vms": vms, "without_backup_schedule": _without_backup_schedule(vms), "msg": count}
     return with_vm_usage(client, result, params.get("usage"))

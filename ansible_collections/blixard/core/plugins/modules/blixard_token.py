@@ -46,8 +46,10 @@ options:
     type: bool
   ttl:
     description:
-      - Lifetime of a new token, in seconds or with a unit, such as V(12h) or V(30d). By default,
-        the token does not expire. This option is not compared with an existing token.
+      - Lifetime of a new token, in seconds or with a unit, such as V(12h) or V(30d). With V(0), the
+        token does not expire.
+      - The default is the lifetime of the token that the task replaces, and otherwise V(0).
+      - This option is not compared with an existing token.
     type: str
   regenerate:
     description:

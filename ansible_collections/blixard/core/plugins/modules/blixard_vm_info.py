@@ -12,6 +12,7 @@ short_description: List virtual machines of a Blixard cluster
 version_added: "0.1.0"
 description:
   - Returns the VMs that match all the filters given.
+  - The cluster never returns user data, so C(spec.user_data) is null for a VM that has any.
 options:
   name:
     description: Only the VM with this name. The list is empty if there is none.

@@ -53,7 +53,7 @@ _VM = {
     **_warn("a new VM has no placement rules", "placement"),
     **_below("placement", _warn("the VM has no such rule", "apart", "together", "node_labels")),
     **_warn("the interface is on the network user, which allows outgoing connections", "nics.network"),
-    **_warn("the VM keeps only one replica", "protect.copies"),
+    **_warn("a VM without replicas gets only one", "protect.copies"),
     **_refuse("the labels that the task does not list are removed", "purge_labels"),
     **_warn("the guest may write to the volume", "disks.read_only"),
     **_warn("a new VM can be deleted", "deletion_protection"),

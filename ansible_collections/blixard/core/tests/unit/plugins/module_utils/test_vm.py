@@ -369,6 +369,7 @@ def test_check_mode_says_where_a_new_vm_would_go_and_why(api, client):
         {"node": "demo1", "verdict": "refused", "reason": "it is drained"},
     ]
     api.script(APPLY, reply(applied(True, vm(node="demo2"), actions=["create"], nodes=nodes)))
+    api.script("VmService/GetVmStatus", error("not_found", "there is no VM web1"))
     result = run(client, True, image="tiny:1", placement={"apart": ["web"], "node_labels": {"ssd": 1}})
     assert result["msg"] == "web1 would be created on demo2"
     assert result["diff"]["prepared"] == "demo2 is selected for web1\ndemo1 cannot host web1: it is drained"
