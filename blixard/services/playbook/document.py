@@ -93,7 +93,11 @@ def _header(play: Play) -> str:
         "BLIXARD_ENDPOINT, BLIXARD_TOKEN and BLIXARD_CA_FILE select the cluster.",
     ]
     if play.variables:
-        lines += ["", "These variables are needed only to create a missing image or VM:"]
+        lines += [
+            "",
+            "These variables are needed only to create missing resources. They change no existing",
+            "VM or image, but they replace the secrets of a pool or a notification target:",
+        ]
         lines += [f"  {name}: {description}" for name, description in play.variables.items()]
     if play.warnings:
         lines += ["", *(f"Warning: {warning}." for warning in play.warnings)]

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError
 from blixard.model.notification import TargetType, WebhookFormat
+from blixard.model.placement import ANY_NODE
+from blixard.model.pool import PoolRecord
 from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import Power, VmState
@@ -15,11 +16,14 @@ from blixard.scheduler.vm.create import check_boot_source
 from blixard.scheduler.vm.update import effective_power
 from blixard.services.network.service import default_mtu
 from blixard.services.playbook import options as convert
-from blixard.services.playbook.document import Expression, Play
+from blixard.services.playbook.document import Play
 from blixard.services.playbook.options import Options, identity, spec_options
+from blixard.services.playbook.placement import plan_placement
 from blixard.services.playbook.selection import Section, Selection, groups_in_dependency_order
+from blixard.services.playbook.variables import Variables
 from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 from blixard.state.cluster import ClusterState
+from blixard.state.placement.capacity import capacity_blocker
 
 
 def build_play(state: ClusterState, selection: Selection) -> Play:
@@ -34,7 +38,9 @@ class _PlayBuilder:
         self._state = state
         self._selection = selection
         self._play = Play(f"Configure {selection.title}", warnings=list(selection.warnings))
-        self._required_variables: dict[str, str] = {}
+        self._variables = Variables()
+        self._placement = plan_placement(state, selection.vms)
+        self._pool_quotas: list[Options] = []
 
     def build(self) -> Play:
         if Section.SETTINGS in self._selection.names:
@@ -57,8 +63,8 @@ class _PlayBuilder:
             options = spec_options(self._state.offsite_copies[name].spec)
             self._add(f"Off-site copy {name}", "offsite_copy", options)
         self._add_restrictions()
-        if self._required_variables:
-            self._play.tasks[:0] = _variable_check(self._required_variables)
+        self._play.tasks[:0] = self._variables.first_tasks()
+        self._play.variables = self._variables.descriptions
         return self._play
 
     def _names(self, section: Section) -> list[str]:
@@ -66,18 +72,6 @@ class _PlayBuilder:
 
     def _add(self, title: str, module: str, options: Options) -> None:
         self._play.tasks.append({"name": title, f"blixard.core.blixard_{module}": options})
-
-    def _variable(self, name: str, description: str, *, required_by: str = "") -> Expression:
-        """Declare a variable. `required_by` is a VM that must not be created without it."""
-        stem = name = re.sub(r"\W", "_", name.lower())
-        number = 1
-        while name in self._play.variables:  # The images a-b and a.b have the same stem.
-            number += 1
-            name = f"{stem}_{number}"
-        self._play.variables[name] = description
-        if required_by:
-            self._required_variables[name] = required_by
-        return Expression(f"{name} | default(omit)")
 
     def _add_settings(self) -> None:
         groups = {
@@ -94,11 +88,15 @@ class _PlayBuilder:
         state = self._state
         for name in self._names(Section.POOLS):
             options = spec_options(state.pools[name].spec)
-            options.pop("quotas", None)  # see _add_restrictions
+            quotas = options.pop("quotas", None)  # see _add_restrictions
             if state.pools[name].spec.is_rbd:
                 description = f"the Ceph key of pool {name}"
-                options["ceph_key"] = self._variable(f"pool_{name}_ceph_key", description)
+                options["ceph_key"] = self._variables.optional(f"pool_{name}_ceph_key", description)
             self._add(f"Pool {name}", "pool", options)
+            self._warn_about_pool(state.pools[name])
+            if quotas:
+                # In check mode the pool may not exist, so the later task repeats the definition.
+                self._pool_quotas.append(options | {"quotas": quotas})
         for name in self._names(Section.NETWORKS):
             options = spec_options(state.networks[name].spec)
             if options.get("mtu") == default_mtu(state):
@@ -109,11 +107,18 @@ class _PlayBuilder:
             options = identity(name, group.tenant) | spec_options(group.spec)
             self._add(f"Security group {name}", "security_group", options)
 
+    def _warn_about_pool(self, pool: PoolRecord) -> None:
+        if nodes := sorted(node for node, report in pool.reports.items() if report.problem):
+            self._play.warnings.append(
+                f"pool {pool.spec.name} is not available on {', '.join(nodes)}, so the playbook "
+                f"may fail to create its disks: run 'blixard pool show {pool.spec.name}'"
+            )
+
     def _add_image(self, image: ImageRecord) -> None:
         options = convert.image_options(image)
         for option, noun in (("path", "file"), ("url", "URL")):
             description = f"the {noun} of image {image.key}"
-            options[option] = self._variable(f"image_{image.key}_{option}", description)
+            options[option] = self._variables.optional(f"image_{image.key}_{option}", description)
         self._add(f"Image {image.key}", "image", options)
 
     def _add_vms_and_volumes(self, images: Mapping[str, ImageRecord]) -> None:
@@ -128,12 +133,43 @@ class _PlayBuilder:
                 self._add(f"Volume {name}", "volume", convert.volume_options(volume))
             else:
                 created_with_vm[name] = volume
-        # VMs with a home node come first, so that the scheduler places the other VMs around them.
-        for vm in sorted(self._selection.vms, key=lambda vm: not vm.home):
+        # VMs with a given node come first, so that the scheduler places the other VMs around them.
+        pinned = self._placement.pinned
+        for vm in sorted(self._selection.vms, key=lambda vm: not (vm.home or vm.name in pinned)):
             self._add_vm(vm, images.get(vm.image))
             for disk in vm.spec.disks:
                 if disk.volume in created_with_vm:
                     self._add_volume_settings(created_with_vm[disk.volume], vm)
+        for vm in self._selection.vms:
+            self._add_final_placement(vm)
+        self._warn_about_placement()
+
+    def _add_final_placement(self, vm: VmRecord) -> None:
+        """Add a task for the placement with which the VM could not be created, if any."""
+        options: Options = {}
+        if vm.name in self._placement.pinned:
+            options["node"] = ANY_NODE
+        if vm.name in self._placement.violating:
+            options["placement"] = spec_options(vm.spec.placement)
+        if options:
+            options = identity(vm.name, vm.owner) | options | {"wait": False}
+            self._add(f"Placement of VM {vm.name}", "vm", options)
+
+    def _warn_about_placement(self) -> None:
+        state, warnings = self._state, self._play.warnings
+        if violating := ", ".join(sorted(self._placement.violating)):
+            warnings.append(
+                "the placement rules of these VMs are violated, so the playbook sets the rules "
+                f"after it has created the VMs: {violating}"
+            )
+        if not state.placement_rules.enforced:
+            return
+        full = {vm.node for vm in self._selection.vms if capacity_blocker(state, vm.node, vm)}
+        if full:
+            warnings.append(
+                "these nodes exceed the capacity limits, so a cluster of the same size may refuse "
+                f"some VMs: {', '.join(sorted(full))}"
+            )
 
     def _add_volume_settings(self, volume: VolumeRecord, vm: VmRecord) -> None:
         """Add a task for the settings that the VM's task cannot give its volume, if any."""
@@ -151,20 +187,22 @@ class _PlayBuilder:
             if vm.home != vm.node:
                 self._play.warnings.append(
                     f"VM {vm.name} is on {vm.node}, and its task migrates it to its home node "
-                    f"{vm.home}"
+                    f"{vm.home}, or fails if that node cannot take the VM"
                 )
+        elif vm.name in self._placement.pinned:
+            options["node"] = self._variables.if_vm_is_new(vm.name, repr(vm.node))
         options |= convert.vm_options(vm, image)
+        if vm.name in self._placement.violating:
+            del options["placement"]
         if vm.user_data_fingerprint:
-            options["user_data"] = self._variable(
-                f"vm_{vm.name}_user_data", f"the user-data of VM {vm.name}", required_by=vm.name
+            options["user_data"] = self._variables.for_new_vm(
+                vm.name, "user_data", f"the user-data of VM {vm.name}"
             )
         try:
             check_boot_source(vm.spec)
         except BlixardError:  # The VM was installed from a disc that has since been ejected.
-            options["cdrom"] = self._variable(
-                f"vm_{vm.name}_cdrom",
-                f"the image from which to install VM {vm.name}",
-                required_by=vm.name,
+            options["cdrom"] = self._variables.for_new_vm(
+                vm.name, "cdrom", f"the image from which to install VM {vm.name}"
             )
         self._add(f"VM {vm.name}", "vm", options)
 
@@ -185,23 +223,24 @@ class _PlayBuilder:
 
     def _add_notification_target(self, target: TargetRecord) -> None:
         spec, options = target.spec, spec_options(target.spec)
+        if spec.type is TargetType.WEBHOOK:
+            options |= self._variables.for_webhook(spec.name, target.header_names)
         is_used = {
             "password": bool(spec.username),
-            "url": spec.type is TargetType.WEBHOOK,
-            "headers": bool(target.header_names),
             "routing_key": spec.format is WebhookFormat.PAGERDUTY,
         }
         for secret in filter(is_used.get, is_used):
-            description = f"the {secret} of notification target {spec.name}"
-            options[secret] = self._variable(f"notification_{spec.name}_{secret}", description)
+            options[secret] = self._variables.optional(
+                f"notification_{spec.name}_{secret}",
+                f"the {secret} of notification target {spec.name}",
+            )
         self._add(f"Notification target {spec.name}", "notification_target", options)
 
     def _add_restrictions(self) -> None:
         """Add quotas and policies. They come last, because older resources may violate them."""
         state = self._state
-        for name in self._names(Section.POOLS):
-            if quotas := spec_options(state.pools[name].spec).get("quotas"):
-                self._add(f"Quotas of pool {name}", "pool", {"name": name, "quotas": quotas})
+        for options in self._pool_quotas:
+            self._add(f"Quotas of pool {options['name']}", "pool", options)
         # A new quota inherits its omitted limits from the default quota, so that one comes last.
         tenants = sorted(self._names(Section.QUOTAS), key=lambda name: name == DEFAULT_QUOTA_TENANT)
         for tenant in tenants:
@@ -209,26 +248,3 @@ class _PlayBuilder:
             self._add(title, "quota", convert.quota_options(state.quotas[tenant]))
         for name in self._names(Section.POLICIES):
             self._add(f"Policy {name}", "policy", {"name": name, "text": state.policies[name].text})
-
-
-def _variable_check(vms_by_variable: Mapping[str, str]) -> list[Options]:
-    """Return tasks that fail before any change if a missing VM lacks one of its variables.
-
-    A guest reads its user-data only at the first boot, so a later run could not make up for it.
-    """
-    return [
-        {"name": "List the existing VMs", "blixard.core.blixard_vm_info": {}, "register": "found"},
-        {
-            "name": "Check the variables of new VMs",
-            "ansible.builtin.assert": {
-                "that": "lookup('vars', item.key, default=false) not in [false, none]",
-                "fail_msg": Expression("'Set ' ~ item.key ~ ' to create VM ' ~ item.value"),
-                "quiet": True,
-            },
-            "loop": Expression("required | dict2items | rejectattr('value', 'in', existing)"),
-            "vars": {
-                "existing": Expression("found.vms | map(attribute='spec.name') | list"),
-                "required": dict(vms_by_variable),
-            },
-        },
-    ]

@@ -36,13 +36,13 @@ def test_the_playbook_changes_nothing_and_creates_equal_targets(play: Play, tmp_
             (hook.spec(min_severity=Severity.CRITICAL), {"url": hook.url, "headers": headers}),
         )
 
-        def run(*arguments: str) -> str:
+        def run(*arguments: str, code: int = 0) -> str:
             environment = {
                 "BLIXARD_ENDPOINT": daemon.endpoint,
                 "ANSIBLE_STDOUT_CALLBACK": "default",
             }
             done = play(playbook, "--diff", *arguments, **environment)
-            assert done.returncode == 0, done.stdout + done.stderr
+            assert done.returncode == code, done.stdout + done.stderr
             return done.stdout + done.stderr
 
         for spec, secrets in targets:
@@ -51,6 +51,8 @@ def test_the_playbook_changes_nothing_and_creates_equal_targets(play: Play, tmp_
         assert "changed=0" in run()
         for spec, _ in targets:
             client.delete_notification_target(spec.name)
+        output = run("--extra-vars", f"notification_hook_url={hook.url}", code=2)
+        assert "Set notification_hook_headers together" in output and "changed=0" in output
         variables = {
             f"notification_{spec.name}_{name}": value
             for spec, secrets in targets
