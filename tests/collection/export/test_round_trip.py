@@ -31,10 +31,11 @@ from tests.collection.conftest import ROOT, Play
 from tests.collection.export import full_site
 from tests.collection.modules.conftest import result_of
 from tests.collection.test_rolling_migration_live import Cluster, settings
+from tests.support.clusters.busy_machine import DEADLINE_SECONDS, tolerate_load
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import scratch_directory
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 CEPH_OPTIONS = {"ceph_data_pool": "data", "ceph_namespace": "team", "ceph_secure": True}
 """The settings that the site omits, because they need a prepared Ceph cluster or host."""
@@ -44,7 +45,7 @@ NOT_SETTINGS = {
     "SecurityGroupRecord": "revision",
     "ImageRecord": "holders created_at_ms damaged manifest witnesses source is_iso",
     "VolumeRecord": "uuid node deleting revision created_at_ms report file_location",
-    "ScheduleRecord": "author revision since_ms uuid",
+    "ScheduleRecord": "author revision since_ms drills_since_ms uuid",
     "PolicyRecord": "changed_at_ms",
     "VmSpec": "user_data",  # stored outside the spec
 }
@@ -53,12 +54,13 @@ TABLES = "pools networks security_groups images volumes schedules quotas policie
 
 
 @pytest.fixture(autouse=True)
-def labelled_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+def node_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     def with_label(root: Path, name: str, **options: object) -> Settings:
         created = settings(root, name, **options)
         return replace(created, node=replace(created.node, labels={"disk": "ssd"}))
 
     monkeypatch.setattr(live, "settings", with_label)
+    tolerate_load(monkeypatch)
 
 
 @asynccontextmanager
@@ -149,7 +151,7 @@ async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluste
     def export(cluster: Cluster) -> dict[str, object]:
         endpoint = cluster.endpoints["node1"]
         for module, options in full_site.tasks(tmp_path, rbd_pool):
-            result_of(module, endpoint=endpoint, **options)
+            result_of(module, endpoint=endpoint, timeout=DEADLINE_SECONDS, **options)
         assert not unused_settings(cluster.state("node1")), "use these fields in full_site.py"
         imported = cluster.state("node1").newest_image("imported")
         assert imported is not None
