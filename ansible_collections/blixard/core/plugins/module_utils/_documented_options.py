@@ -520,19 +520,16 @@ MODULES = {
         'placement': {
             'type': 'dict',
             'options': {
-                'apart': {'type': 'list', 'elements': 'str', 'default': []},
-                'together': {'type': 'list', 'elements': 'str', 'default': []},
-                'prefer_apart': {'type': 'list', 'elements': 'str', 'default': []},
-                'prefer_together': {'type': 'list', 'elements': 'str', 'default': []},
-                'node_labels': {'type': 'dict', 'default': {}},
+                'apart': {'type': 'list', 'elements': 'str'},
+                'together': {'type': 'list', 'elements': 'str'},
+                'prefer_apart': {'type': 'list', 'elements': 'str'},
+                'prefer_together': {'type': 'list', 'elements': 'str'},
+                'node_labels': {'type': 'dict'},
             },
         },
         'protect': {
             'type': 'dict',
-            'options': {
-                'copies': {'type': 'int', 'default': 1},
-                'every': {'type': 'str', 'default': '1m', 'aliases': ['every_seconds']},
-            },
+            'options': {'copies': {'type': 'int'}, 'every': {'type': 'str', 'aliases': ['every_seconds']}},
         },
         'force': {'type': 'bool', 'default': False},
         'data_lost': {'type': 'bool', 'default': False},
@@ -758,19 +755,16 @@ MODULES = {
                 'placement': {
                     'type': 'dict',
                     'options': {
-                        'apart': {'type': 'list', 'elements': 'str', 'default': []},
-                        'together': {'type': 'list', 'elements': 'str', 'default': []},
-                        'prefer_apart': {'type': 'list', 'elements': 'str', 'default': []},
-                        'prefer_together': {'type': 'list', 'elements': 'str', 'default': []},
-                        'node_labels': {'type': 'dict', 'default': {}},
+                        'apart': {'type': 'list', 'elements': 'str'},
+                        'together': {'type': 'list', 'elements': 'str'},
+                        'prefer_apart': {'type': 'list', 'elements': 'str'},
+                        'prefer_together': {'type': 'list', 'elements': 'str'},
+                        'node_labels': {'type': 'dict'},
                     },
                 },
                 'protect': {
                     'type': 'dict',
-                    'options': {
-                        'copies': {'type': 'int', 'default': 1},
-                        'every': {'type': 'str', 'default': '1m', 'aliases': ['every_seconds']},
-                    },
+                    'options': {'copies': {'type': 'int'}, 'every': {'type': 'str', 'aliases': ['every_seconds']}},
                 },
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
@@ -892,19 +886,16 @@ MODULES = {
                 'placement': {
                     'type': 'dict',
                     'options': {
-                        'apart': {'type': 'list', 'elements': 'str', 'default': []},
-                        'together': {'type': 'list', 'elements': 'str', 'default': []},
-                        'prefer_apart': {'type': 'list', 'elements': 'str', 'default': []},
-                        'prefer_together': {'type': 'list', 'elements': 'str', 'default': []},
-                        'node_labels': {'type': 'dict', 'default': {}},
+                        'apart': {'type': 'list', 'elements': 'str'},
+                        'together': {'type': 'list', 'elements': 'str'},
+                        'prefer_apart': {'type': 'list', 'elements': 'str'},
+                        'prefer_together': {'type': 'list', 'elements': 'str'},
+                        'node_labels': {'type': 'dict'},
                     },
                 },
                 'protect': {
                     'type': 'dict',
-                    'options': {
-                        'copies': {'type': 'int', 'default': 1},
-                        'every': {'type': 'str', 'default': '1m', 'aliases': ['every_seconds']},
-                    },
+                    'options': {'copies': {'type': 'int'}, 'every': {'type': 'str', 'aliases': ['every_seconds']}},
                 },
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
