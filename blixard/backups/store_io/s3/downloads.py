@@ -35,7 +35,8 @@ class Downloads:
         if span.start >= span.end:
             return
         kept = self._prefetched
-        kept[span] = kept.pop(span, None) or self._executor.submit(self._client.get, *span)
+        is_new = span not in kept
+        kept[span] = self._executor.submit(self._client.get, *span) if is_new else kept.pop(span)
         while (
             len(kept) > _PREFETCHES_MAX
             or sum(each.end - each.start for each in kept) > PREFETCH_BYTES_MAX
