@@ -130,7 +130,7 @@ def test_the_download_of_an_image_continues_after_an_outage_that_was_too_long(
     proxy.choose_fault, proxy.pack_bytes = lambda line: None, 0
     new.client.restore_vm("imported", store="offsite")
     assert proxy.pack_bytes < DATA_BYTES - 20 * MIB
-    assert new.client.image("large:1").sha256 == old.client.image("large:1").sha256
+    assert new.client.image("large").sha256 == old.client.image("large").sha256
 
 
 def test_each_night_adds_few_requests_to_a_restore(
