@@ -66,6 +66,8 @@ class VmBackup(Value, frozen=True):
     damage: str | UnsetType = UNSET
     drill: DrillResult | UnsetType = UNSET
     verdict: PointVerdict | UnsetType = UNSET
+    released: bool | UnsetType = UNSET
+    """Set only in lists: the backup's object lock is no longer extended."""
 
 
 class VmBackupStore(Value, frozen=True):

@@ -62,6 +62,13 @@ class SecretBox:
         mac.update(text.encode())
         return mac.hexdigest()
 
+    def sign_release(self, name: str) -> str:
+        """Return the tag (hex) of the mark that releases a backup from object lock."""
+        mac = self._fingerprint_hmac.copy()
+        # No UTF-8 text has this byte, so a tenant cannot get the tag as a fingerprint of user-data.
+        mac.update(b"\xff" + name.encode())
+        return mac.hexdigest()[:32]
+
     def sign_ticket(self, data: bytes) -> bytes:
         """Return the signature of an encoded console ticket."""
         return hmac.digest(self._ticket_key, data, "sha256")

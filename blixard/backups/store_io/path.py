@@ -36,6 +36,7 @@ _READS = frozenset(
         Operation.URL,
         Operation.TOLERATE_OUTAGES,
         Operation.LOCKS,
+        Operation.RETENTIONS,
     }
 )
 

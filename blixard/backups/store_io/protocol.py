@@ -60,6 +60,7 @@ class Operation(IntEnum):
     UPLOAD = auto()
     LOCKS = auto()
     EXTEND_LOCKS = auto()
+    RETENTIONS = auto()  # like LOCKS, but also for the governance mode
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):

@@ -202,6 +202,14 @@ async def delete(
             help="Delete even the best reachable copy of a VM. The disks in it are lost.",
         ),
     ] = False,
+    release: Annotated[
+        bool,
+        typer.Option(
+            "--release",
+            help="If object lock protects a backup, stop extending the lock. The off-site copy "
+            "deletes the backup after the lock ends.",
+        ),
+    ] = False,
 ) -> None:
     """Delete backups and free their space.
 
@@ -218,12 +226,16 @@ async def delete(
     _reject_missing(name, await missing_names(backups, known_ids))
     with spinner("freeing space", quiet=session.settings.quiet):
         reply = await session.client.delete_vm_backups(
-            backups, name=name, store=store, node=node, data_lost=data_lost
+            backups, name=name, store=store, node=node, data_lost=data_lost, release=release
         )
     session.show_result(
-        reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), freed_line(reply)
+        reply,
+        *(f"backup {backup_id} is deleted" for backup_id in reply.deleted),
+        *(f"backup {backup_id} is released" for backup_id in reply.released),
+        freed_line(reply),
     )
-    _reject_missing(name, [backup_id for backup_id in backups if backup_id not in reply.deleted])
+    found = reply.deleted + reply.released
+    _reject_missing(name, [backup_id for backup_id in backups if backup_id not in found])
 
 
 def _reject_missing(name: str, missing: list[str]) -> None:

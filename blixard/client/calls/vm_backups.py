@@ -153,14 +153,16 @@ class VmBackupCalls(Calls):
         store: str = "",
         node: str = "",
         data_lost: bool = False,
+        release: bool = False,
     ) -> r.DeleteVmBackupsReply:
         """Delete backups by ID, and free the space that no backup needs.
 
         IDs that do not exist are ignored.
 
         :param data_lost: also delete the best reachable recovery point of an existing VM.
+        :param release: let the object lock of a backup end, after which the backup is deleted.
         """
-        request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node, data_lost)
+        request = r.DeleteVmBackupsRequest(name, tuple(backups), store, node, data_lost, release)
         return await self._unary(request, r.DeleteVmBackupsReply, timeout_seconds=FREEING_SECONDS)
 
     async def restore_vm(

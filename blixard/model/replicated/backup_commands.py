@@ -9,6 +9,8 @@ from blixard.model.base import Value
 
 BACKUPS_LEVEL = 12
 """Feature level from which VMs can be restored, and the audit log records their backups."""
+LOCK_RELEASE_LEVEL = 21
+"""Feature level from which every node stops extending the lock of a released backup."""
 
 
 class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
@@ -17,7 +19,8 @@ class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
     `action` is ``taken`` or ``deleted`` for backups, ``read`` for the restore of a disk, ``read
     DISK:PARTITION:PATH`` for a single file, or ``initialised`` for a store. A deletion is recorded
     before it happens. The command changes no state. `name` and `tenant` identify the VM, which may
-    no longer exist; they are '' if the backups belong to several VMs.
+    no longer exist; they are '' if the backups belong to several VMs. The action ``released`` ends
+    the renewal of object lock.
     """
 
     action: str

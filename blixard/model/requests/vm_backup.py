@@ -98,7 +98,8 @@ class DeleteVmBackupsRequest(Value, frozen=True):
     """`backups` are the IDs of the backups to delete. Without IDs, only unused space is freed.
 
     If `name` is given, the IDs refer to backups of that VM. `data_lost` allows deleting the best
-    reachable recovery point of an existing VM.
+    reachable recovery point of an existing VM. With `release`, a backup under object lock is
+    deleted by its off-site copy once the current lock has ended.
     """
 
     name: str = ""
@@ -106,18 +107,21 @@ class DeleteVmBackupsRequest(Value, frozen=True):
     store: str = ""
     node: str = ""
     data_lost: bool = False
+    release: bool = False
 
 
 class DeleteVmBackupsReply(Value, frozen=True):
     """`deleted` are the IDs of the requested backups that existed and were deleted.
 
     `waiting_bytes` is the space that can be freed only after the running backups have finished.
+    `released` are the IDs of the requested backups that stay until their lock ends.
     """
 
     deleted: tuple[str, ...] = ()
     freed_bytes: int = 0
     waiting_bytes: int = 0
     warnings: tuple[str, ...] = ()
+    released: tuple[str, ...] = ()
 
 
 class RestoreVmRequest(Value, frozen=True):

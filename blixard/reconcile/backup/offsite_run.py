@@ -31,6 +31,7 @@ from blixard.backups.offsite.last_check import (
     save_last_check,
 )
 from blixard.backups.offsite.pruning import prune_bucket
+from blixard.backups.offsite.releases import Releases
 from blixard.backups.offsite.source import Source, SourceUnavailableError
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore, StoreHandle
@@ -136,6 +137,7 @@ class _Run:
             self._available = source.run(_intact_labels)
             source.run(partial(self._retention.read_source, labels=self._available))
         self._stored = set(self._directory.labels())
+        self._releases = Releases(self._directory, ports.secrets())
         self._retention.read_bucket(bucket, self._stored)
         self._retention.add_drills(ports.state(), spec.name)
         self._damaged = marks.damaged_backups(self._directory) & self._stored
@@ -289,6 +291,8 @@ class _Run:
         if deleted:
             self._stored -= deleted
             await handle.run(lambda store: remove_orphaned_findings(store.directory, deleted))
+        # While the source store has a released backup, the mark prevents another copy.
+        await handle.run(lambda _: self._releases.keep_only(self._available | self._stored))
         return len(deleted)
 
     def _find_deletable(self, store: OpenStore) -> dict[tuple[str, str], list[BackupLabel]]:
@@ -301,6 +305,7 @@ class _Run:
         kept = self._retained(owned, damaged)
         if self._incomplete:  # only the index says so, and the missing packs may come back
             kept |= self._retained(owned, damaged - self._incomplete.keys())
+        owned |= self._releases.labels & self._stored
         expired = sorted(owned - kept)
         locks = self._writer.locks(map(store.directory.manifest_path, expired), now)
         unlocked = {each for each, until in zip(expired, locks, strict=True) if until <= now}
@@ -311,7 +316,7 @@ class _Run:
             tenants |= self._retention.confirmed_tenants(store, unread)
         deletable: dict[tuple[str, str], list[BackupLabel]] = {}
         for label in sorted(unlocked - self._retained(related, damaged)):
-            if self._retention.cluster_of(label) == cluster_id:
+            if self._retention.cluster_of(label) == cluster_id or label in self._releases.labels:
                 deletable.setdefault((label.name, tenants[label]), []).append(label)
         return deletable
 
@@ -348,7 +353,7 @@ class _Run:
         damaged: Collection[BackupLabel],
         keep: Retention | None = None,
     ) -> set[BackupLabel]:
-        ports = self._ports
+        ports, labels = self._ports, set(labels) - self._releases.labels
         return self._retention.retained(labels, damaged, ports.state(), ports.now_ms(), keep)
 
 

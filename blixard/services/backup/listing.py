@@ -23,6 +23,7 @@ from blixard.services.backup.access import (
     check_local_node,
     resolve_backups,
 )
+from blixard.services.backup.lock_release import release_warnings, with_releases
 from blixard.services.base.context import CallContext
 from blixard.services.base.pages import SortKey, decode_page_token, encode_page_token, paginate
 from blixard.services.views.backup_operations import listed_backup
@@ -55,10 +56,11 @@ async def list_vm_backups(
     if request.name:
         backups, token = paginate(backups, request, _age)
         warnings = [] if request.page_token else warnings
+    backups = await with_releases(ctx.node_ctx, backups)
     return r.ListVmBackupsReply(
         backups=tuple(listed_backup(state, backup) for backup in backups),
         next_page_token=token,
-        warnings=(*warnings, *damage_warnings(backups)),
+        warnings=(*warnings, *damage_warnings(backups), *release_warnings(backups)),
         cluster_id=state.cluster_id,
         default_backup=best_id if candidates[-1:] == [best] else "",
         best_backup=best_id,

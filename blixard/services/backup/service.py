@@ -36,6 +36,7 @@ from blixard.services.backup.access import (
     with_backups,
     with_unreadable,
 )
+from blixard.services.backup.lock_release import release_locked
 from blixard.services.backup.operations import check_detach, progress_items
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.images.progress import TaskResult, run_with_progress
@@ -158,6 +159,13 @@ async def delete_vm_backups(
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     if listing.backups and not request.data_lost:
         await check_backup_deletion(ctx.node_ctx, store, listing.backups)
+    released = await release_locked(
+        ctx.node_ctx,
+        backups,
+        lambda locked: ctx.commit_preliminary(_audit_command("released", store, locked)),
+        may_release=request.release,
+    )
+    backups = [backup for backup in backups if backup.id not in released]
     memo = " ".join(backup.id for backup in backups).encode()
     action = "deleted (data_lost)" if request.data_lost else "deleted"
     decision = Decision(body=_audit_command(action, store, backups) if backups else None, memo=memo)
@@ -173,7 +181,8 @@ async def delete_vm_backups(
         deleted=deleted,
         freed_bytes=freed.freed_bytes,
         waiting_bytes=freed.waiting_bytes,
-        warnings=(reason,) if freed.blocker else (),
+        warnings=tuple(released.values()) or ((reason,) if freed.blocker else ()),
+        released=tuple(released),
     )
 
 

@@ -21,6 +21,7 @@ from blixard.model.notification import WEBHOOK_FORMATS_LEVEL, NotificationTarget
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_commands import LOCK_RELEASE_LEVEL
 from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
@@ -52,6 +53,7 @@ _FIELD_LEVELS = {
     "drop_labels": c.INTEGRITY_LEVEL,
     **dict.fromkeys(("add_labels", "remove_labels", "add", "remove"), LIST_EDITS_LEVEL),
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
+    "release": LOCK_RELEASE_LEVEL,
     "keep_volumes": LOST_DISKS_LEVEL,
     "old_disk": OLD_DISK_RETURN_LEVEL,
     "witness": c.HA_LEVEL,

@@ -195,7 +195,7 @@ export const BACKUP_MAPPINGS = {
     };
   },
 
-  "VmService/DeleteVmBackups": ({ name, backups, store, node, data_lost }) => {
+  "VmService/DeleteVmBackups": ({ name, backups, store, node, data_lost, release }) => {
     if (!name && isEmpty(backups)) return repair(`Prune the store ${store}`, "vm backup prune", [], { store, node });
     if (!name || isEmpty(backups)) throw new Error("The task and the command need the VM's name and the backups.");
     return {
@@ -203,10 +203,10 @@ export const BACKUP_MAPPINGS = {
         name,
         state: "absent",
         backup: backups,
-        ...nonEmpty({ store, node, data_lost }),
+        ...nonEmpty({ store, node, data_lost, release }),
       }),
       commands: [
-        command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, yes: true })),
+        command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, release, yes: true })),
       ],
     };
   },

@@ -63,7 +63,7 @@ FIELDS_OF_LEVEL_21 = {
     r.UpdateVmRequest: {"data_lost", "add_labels", "remove_labels"},
     r.ApplyVmRequest: {"data_lost", "add_labels", "remove_labels"},
     r.SetSecurityGroupRequest: {"add", "remove"},
-    r.DeleteVmBackupsRequest: {"data_lost"},
+    r.DeleteVmBackupsRequest: {"data_lost", "release"},
     r.DeleteOldDiskRequest: {"data_lost"},
     r.RestoreVmRequest: {"keep_volumes"},
     r.RecoverVmRequest: {"old_disk"},

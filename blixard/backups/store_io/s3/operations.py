@@ -113,8 +113,8 @@ class BucketOperations:
                 return [version.size, version.modified_at, stat.S_IFREG]
             case Operation.SIZES:
                 return list(map(self._size, (f"{key}/{name}" for name in names)))
-            case Operation.LOCKS:
-                return list(self._executor.map(self._locked_until, names))
+            case Operation.LOCKS | Operation.RETENTIONS:
+                return list(self._executor.map(partial(self._locked_until, operation), names))
             case Operation.FREE_BYTES:
                 return []
         raise BucketError(f"a bucket does not support the operation {operation.name}")
@@ -204,9 +204,9 @@ class BucketOperations:
         except FileNotFoundError:
             return 0, b""
 
-    def _locked_until(self, key: str) -> int:
+    def _locked_until(self, operation: Operation, key: str) -> int:
         lock = self._client.lock(key, self._version(key).id)
-        return lock.until if lock.is_compliance else 0
+        return lock.until if lock.is_compliance or operation is Operation.RETENTIONS else 0
 
     def _extend_lock(self, until: int, key: str) -> None:
         version = self._version(key).id

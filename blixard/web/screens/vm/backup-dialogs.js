@@ -256,6 +256,7 @@ export function VerifyBackupDialog({ backup: { id, name, store, size_bytes, crea
 /** @param {BackupDialogProps} props */
 export function DeleteBackupDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
   const [dataLost, setDataLost] = useState(false);
+  const [release, setRelease] = useState(false);
   const others = useCall("VmService/ListVmBackups", { name, store }).data?.backups.filter((each) => each.id !== id);
   const remaining =
     others &&
@@ -269,12 +270,14 @@ export function DeleteBackupDialog({ backup: { id, name, store, created_at_ms },
       confirm="Delete"
       danger
       method="VmService/DeleteVmBackups"
-      request=${{ name, backups: [id], store, ...(dataLost && { data_lost: true }) }}
+      request=${{ name, backups: [id], store, ...(dataLost && { data_lost: true }), ...(release && { release }) }}
       summary="The backup is permanently deleted from the store ${store}. ${remaining ?? ""}"
-      success=${(/** @type {ReplyOf<"VmService/DeleteVmBackups">} */ reply) => `Deleted the backup, which freed ${bytes(reply.freed_bytes)}`}
+      success=${(/** @type {ReplyOf<"VmService/DeleteVmBackups">} */ reply) =>
+        reply.released?.length ? "Released the backup" : `Deleted the backup, which freed ${bytes(reply.freed_bytes)}`}
       onClose=${onClose}
     >
       <${Checkbox} label="Even if it is the best reachable copy of the VM" name="data_lost" value=${dataLost} onChange=${setDataLost} />
+      <${Checkbox} label="If object lock protects it, let the lock end and delete it then" name="release" value=${release} onChange=${setRelease} />
     <//>
   `;
 }

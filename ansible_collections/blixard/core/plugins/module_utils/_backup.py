@@ -26,7 +26,7 @@ CLOCK_SKEW_MS = 300_000
 
 _OPTIONS_BY_STATE = {
     "present": ("name", "labels", "all", "max_age", "full", "detach"),
-    "absent": ("name", "backup", "node", "data_lost"),
+    "absent": ("name", "backup", "node", "data_lost", "release"),
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
@@ -268,16 +268,21 @@ def _delete(client: Client, params: dict, check_mode: bool) -> dict:
     request = dict(_store_fields(params), name=params["name"] or "")
     listed = client.call("VmService/ListVmBackups", request)["backups"]
     found = [backup for backup in listed if backup["id"] in params["backup"]]
+    waiting = {backup["id"] for backup in found if params["release"] and backup.get("released")}
+    found, released = [backup for backup in found if backup["id"] not in waiting], set()
     gone, freed, warnings = [backup["id"] for backup in found], 0, []
     if params["backup"] and not check_mode:  # also deletes backups that are too damaged to be listed
         request["backups"] = params["backup"]
-        if params["data_lost"]:  # older daemons refuse the field, even if it is false
-            request["data_lost"] = True
+        # Older daemons refuse these fields, even if they are false.
+        request.update({option: True for option in ("data_lost", "release") if params[option]})
         reply = client.call("VmService/DeleteVmBackups", request, IDLE_TIMEOUT_SECONDS)
         gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
+        released = set(reply.get("released", ())) - waiting
     done = "would be deleted" if check_mode else f"deleted, {binary_size(freed)} freed"
+    if released:
+        done += f", {len(released)} released"
     return {
-        "changed": bool(gone),
+        "changed": bool(gone or released),
         "backups": found,
         "diff": diff("backups", format_backups(found), None),
         "msg": f"{format_count(len(gone), 'backup')} {done}",

@@ -63,6 +63,13 @@ options:
     type: bool
     default: false
     version_added: "0.17.0"
+  release:
+    description: >-
+      With O(state=absent), stop extending the object lock of a backup in a bucket, instead of failing.
+      The off-site copy deletes the backup after the lock ends. Check mode does not read the locks.
+    type: bool
+    default: false
+    version_added: "0.17.0"
   new_name:
     description: Name of the restored VM. The default is O(name).
     type: str
