@@ -206,7 +206,11 @@ export const BACKUP_MAPPINGS = {
         ...nonEmpty({ store, node, data_lost, release }),
       }),
       commands: [
-        command("vm backup delete", [name, ...backups], nonEmpty({ store, node, "data-lost": data_lost, release, yes: true })),
+        command(
+          "vm backup delete",
+          [name, ...backups],
+          nonEmpty({ store, node, "data-lost": data_lost, release, yes: true }),
+        ),
       ],
     };
   },
