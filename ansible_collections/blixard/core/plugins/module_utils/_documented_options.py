@@ -40,6 +40,7 @@ MODULES = {
         'full': {'type': 'bool', 'default': False},
         'backup': {'type': 'list', 'elements': 'str'},
         'data_lost': {'type': 'bool', 'default': False},
+        'release': {'type': 'bool', 'default': False},
         'new_name': {'type': 'str'},
         'replace': {'type': 'bool', 'default': False},
         'host_is_off': {'type': 'bool', 'default': False},
