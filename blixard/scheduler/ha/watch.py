@@ -11,6 +11,7 @@ An outage is a long period in which this node knew no leader.
 from __future__ import annotations
 
 from blixard.model.base import Value
+from blixard.model.ha import LeaseState
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
 
@@ -82,6 +83,8 @@ def observe(
             sightings[node] = old
             continue
         back_at = lease.renewal + _RENEWALS_AFTER_OUTAGE if after_outage else old and old.back_at
+        if after_outage and lease.state is LeaseState.EXPIRED:
+            back_at = 0  # The node had failed before the outage, so its failovers continue.
         sightings[node] = Sighting(renewal=lease.renewal, since_ms=now_ms, back_at=back_at or 0)
     leader_since_ms = watch.leader_since_ms
     if leader_since_ms is None or after_outage:

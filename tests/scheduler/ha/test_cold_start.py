@@ -77,6 +77,17 @@ def test_host_that_returns_keeps_its_vm_and_gets_a_new_wait() -> None:
     assert cluster.seconds_until_failover(limit=300) is None
 
 
+def test_outage_does_not_delay_the_failovers_of_a_host_that_was_already_fenced() -> None:
+    cluster = HaCluster()
+    cluster.add_vm()
+    cluster.add_vm("later", autostart_order=1)
+    cluster.run(20)
+    cluster.fail("n1")
+    cluster.seconds_until_failover()
+    cluster.run(60, has_quorum=False)
+    assert cluster.seconds_until_failover("later") == 1
+
+
 def test_second_outage_restarts_the_wait() -> None:
     cluster = cold_start()
     cluster.run(300)

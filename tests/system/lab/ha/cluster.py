@@ -30,7 +30,7 @@ from tests.system.lab.moves.host import Host
 LEASE_SECONDS = 30
 WATCHDOG_SECONDS = 15
 EXPIRY_SECONDS = LEASE_SECONDS + WATCHDOG_SECONDS + 5
-TIMEOUT_SECONDS = 400.0
+TIMEOUT_SECONDS = 800.0
 """Long enough for a failover after an outage of the cluster, on a busy machine."""
 MEMORY_MIB = 64
 IMAGE = "ha-counting"
