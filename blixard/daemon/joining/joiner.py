@@ -96,6 +96,8 @@ class Joiner:
     async def renew(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Replace the certificate of this existing member. Connects and raises as `stage` does."""
         presented = enrolment.parse(token)
+        if not (addresses or presented.relays):
+            raise invalid("address", "missing: name another node, as in node1:8001")
         pending = await in_thread(partial(renewal.Renewal, self._settings, presented))
         async with AsyncExitStack() as stack:
             await self._connect_relays(presented, stack)

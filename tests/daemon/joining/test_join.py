@@ -388,6 +388,8 @@ async def test_renewal_needs_a_fresh_token_and_the_peer_key(
     assert sum(event.count for event in await denied_events(first)) == 4
     assert (data / "pki/node.pem").read_bytes() == before
 
+    with pytest.raises(BlixardError, match="name another node"):
+        await joiner(tmp_path).renew([], token)
     assert await joiner(tmp_path).renew(addresses, token) == identity
     assert (data / "pki/node.pem").read_bytes() != before
     with pytest.raises(BlixardError, match="was revoked"):

@@ -99,3 +99,17 @@ async def test_member_behind_nat_is_found_again_after_its_peer_key_is_replaced(
 
         await cluster.until("n1", is_recorded)
         await cluster.commit("n2")
+
+
+async def test_member_behind_nat_renews_its_certificate_with_a_token() -> None:
+    async with nat_cluster() as cluster:
+        relay = await cluster.add_relay()
+        await cluster.add("n1", Nat.SYMMETRIC, relay)
+        await cluster.add("n2", Nat.SYMMETRIC, relay, role=MemberRole.AGENT)
+        daemon, token = cluster.daemons["n2"], await cluster.token("n1")
+        await asyncio.to_thread(daemon.stop)
+        (daemon.data_dir / "pki" / "node.pem").unlink()
+        command = [*daemon.command(), "--renew-certificate", "--token-file", "-"]
+        await asyncio.to_thread(subprocess.run, command, input=token.encode(), check=True)
+        await asyncio.to_thread(daemon.start)
+        await cluster.commit("n2")
