@@ -64,6 +64,10 @@ class WebCluster:
         """Return a node's HTTPS endpoint."""
         return self.daemons[node].https_endpoint
 
+    def data_dir(self, node: str) -> Path:
+        """Return a node's data directory."""
+        return Path(self._settings[node]["node.data_dir"])
+
     def kill(self, node: str) -> None:
         """Stop a node's daemon, which makes the node unreachable."""
         self._process.stop(node)

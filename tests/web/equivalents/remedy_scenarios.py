@@ -19,7 +19,7 @@ def advised(kind: str, command: str, expected: dict[str, Any], **fields: str) ->
 
 @scenario("host.renew-certificate host.resync platform.raise")
 def repairs(cluster: WebCluster, _directory: Path) -> Rounds:
-    client, data_dir = cluster.client, cluster.daemons["n3"].data_dir
+    client, data_dir = cluster.client, cluster.data_dir("n3")
     certificate = client.member_certificate("n2").certificate
     yield [
         advised("host.renew-certificate", "cert renew n2", {}),
@@ -34,7 +34,8 @@ def repairs(cluster: WebCluster, _directory: Path) -> Rounds:
 @scenario("backup.restore backup.restore-disk backup.drill backup-store.prune")
 def backup_chosen_by_the_cluster(cluster: WebCluster, _directory: Path) -> Rounds:
     client = cluster.client
-    client.init_vm_backup_store("nas")
+    for store in ("nas", "usb"):  # The cluster chooses only if it can read all stores.
+        client.init_vm_backup_store(store)
     spec = VmSpec(name="hurt", image="base", memory_mib=64, disks=(DiskSpec("hurt-data", 8),))
     client.create_vm(spec, on_node="n1")
     client.wait_vm("hurt", [WaitCondition.DEFINED])

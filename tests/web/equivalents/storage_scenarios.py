@@ -217,7 +217,7 @@ def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
     client.create_vm(VmSpec(name="db", image="base", disks=(DiskSpec("data", 8),)), on_node="n1")
     client.wait_vm("db", [WaitCondition.DEFINED])
     wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
-    path = Layout(cluster.daemons["n1"].data_dir).volume(client.volume("data").uuid)
+    path = Layout(cluster.data_dir("n1")).volume(client.volume("data").uuid)
     add_orphaned_volume(common, path)
     path.unlink()
     client.start_vm("db")
