@@ -209,6 +209,7 @@ def missing_host(cluster: WebCluster, _directory: Path) -> Rounds:
     cluster.shut_down("n3")
     wait_until(lambda: any(node.silent_since_ms for node in client.nodes().nodes))
     yield [Case("ha.end-wait", "/ha", ["End the wait"], {}, {"ha": {"awaited": 0}})]
+    cluster.start("n3")
 
 
 @scenario("host.balancing")
