@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from contextlib import contextmanager
 from pathlib import Path
-from tempfile import TemporaryFile
 from threading import Thread
 from typing import Any
 
@@ -57,12 +56,13 @@ class Site:
         assert not result.get("failed"), (module, options, result["msg"])
         return result
 
-    def command(self, words: Sequence[str]) -> str:
-        """Run the CLI, and return what it printed, also if it has failed."""
-        with TemporaryFile("w+") as output, redirect_stdout(output), redirect_stderr(output):
-            main(["--endpoint", self.endpoint, *_replaced(words, ROOT, self.root)])
-            output.seek(0)
-            return output.read().replace(str(self.root), ROOT)
+    def command(self, words: Sequence[str]) -> int:
+        """Run the CLI, and return its exit code.
+
+        The output stays in pytest's capture. The daemons' threads log to sys.stdout, and replacing
+        that object during a print can crash the interpreter.
+        """
+        return main(["--endpoint", self.endpoint, *_replaced(words, ROOT, self.root)])
 
     def play(
         self, text: str, variables: Mapping[str, Any], *, check: bool = False

@@ -22,7 +22,7 @@ _ONLY_IN_TASKS = ("type", "regenerate", "wait")
 
 @dataclass
 class Run:
-    """The result of a task, or the output of a command as ``msg``, and the changes to the state."""
+    """The result of a task, or a command and its exit code as ``msg``, and the changes to the state."""
 
     result: Result
     changes: Snapshot
@@ -167,9 +167,9 @@ class _Recorder:
         repeated = run() if applied.outcome == "changed" else None
         step = Step(subject, options, tuple(effects.split()), states[0], checked, applied, repeated)
         if words:
-            before, output = self._twin.snapshot(), self._twin.command(words)
+            before, code = self._twin.snapshot(), self._twin.command(words)
             step.command = Run(
-                {"msg": f"{words}: {output}"}, changes(before, self._twin.snapshot())
+                {"msg": f"{words} (exit code {code})"}, changes(before, self._twin.snapshot())
             )
         if comparable(step.command.changes if step.command else {}) != comparable(applied.changes):
             self._twin.task(module, options)  # The next step needs equal clusters.
