@@ -22,7 +22,7 @@ _ONLY_IN_TASKS = ("type", "regenerate", "wait")
 
 @dataclass
 class Run:
-    """The result of a task, or a command and its exit code as ``msg``, and the changes to the state."""
+    """The result of a task or a command, and its changes to the state."""
 
     result: Result
     changes: Snapshot
