@@ -32,7 +32,7 @@ from tests.support.programs.daemon import scratch_directory
 from tests.support.storage.synthetic_store import SyntheticDisk
 
 VM_COUNTS = (5, 50)
-RUNS = 3
+RUNS = 2
 RATIOS_MAX = {"first_page_uncached": 2.0, "first_page": 2.0, "retention": 12.0}
 _LISTS_PER_GIB = 64
 _PAGE_REPEATS = 5

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 
 from blixard.backups import marks
@@ -16,7 +16,7 @@ from blixard.backups.store_handle import OpenStore
 
 
 def complete_backups(
-    store: OpenStore, labels: Iterable[BackupLabel], best: Collection[BackupLabel]
+    store: OpenStore, labels: Collection[BackupLabel], best: Collection[BackupLabel]
 ) -> set[BackupLabel]:
     """Return backups whose chunks are all in packs that exist and are not marked as damaged.
 
@@ -35,7 +35,12 @@ def complete_backups(
             for digests in added_chunks(body, None, chunks.read_lists):
                 chunks.require(digests)
         references = References(store.directory, store.cache, chunks.read_lists)
-        return references.walk(labels, chunks.require).complete
+        # Checking all packs at once is much faster, but does not tell which backups lack a chunk.
+        holders: set[tuple[str, ...]] = set()
+        walked = references.walk(labels, lambda digests: holders.update(index.locate(digests)))
+        if not chunks.has_one_of_each(holders):
+            walked = references.walk(labels, chunks.require)
+        return walked.complete
     return set()
 
 
@@ -48,12 +53,12 @@ class _UnscannedChunks(ChunkStore):
 
     def require(self, digests: bytes) -> None:
         """Raise CorruptDataError unless each chunk is in an intact pack."""
-        if self._has_all(digests):
+        if self.has_one_of_each(self.index.locate(digests)):
             return
         if not self._has_scanned:  # another node may have written or moved the chunks
             self._has_scanned = True
             super().rescan()
-            if self._has_all(digests):
+            if self.has_one_of_each(self.index.locate(digests)):
                 return
         raise CorruptDataError("has chunks that are missing or damaged")
 
@@ -62,8 +67,8 @@ class _UnscannedChunks(ChunkStore):
         self.require(b"".join(digests))
         return self.read_from(self.intact_packs, digests)
 
-    def _has_all(self, digests: bytes) -> bool:
-        holders = self.index.locate(digests)
+    def has_one_of_each(self, holders: Collection[tuple[str, ...]]) -> bool:
+        """Return whether each group of packs has an intact pack."""
         unseen = set[str]().union(*holders) - self._seen_packs
         self._seen_packs |= unseen
         for pack, size in self.directory.pack_sizes(unseen).items():

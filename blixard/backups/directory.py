@@ -22,7 +22,6 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -174,9 +173,9 @@ class StoreDirectory:
     def pack_sizes(self, pack_names: Iterable[str]) -> dict[str, int]:
         """Return the sizes of the given packs. Missing packs are omitted."""
         sizes: dict[str, int] = {}
-        for prefix, group in groupby(sorted(pack_names), key=lambda pack: pack[:2]):
-            for names in self._batches(list(group), _SIZES_BATCH):
-                sizes |= (self._packs / prefix).sizes(names)
+        for batch in self._batches(sorted(pack_names), _SIZES_BATCH):
+            names = {f"{pack[:2]}/{pack}": pack for pack in batch}
+            sizes |= {names[name]: size for name, size in self._packs.sizes(list(names)).items()}
         return sizes
 
     def read_pack_table(self, pack: str) -> list[PackEntry]:

@@ -162,7 +162,7 @@ async def apply_retention(
         async with ports.stores.open_store(schedule.spec.store) as visit:
             if not intact:
                 best = [label_of(owned[key]) for key in select(summaries, Retention(last=1))]
-                check = partial(complete_backups, labels=map(label_of, backups), best=best)
+                check = partial(complete_backups, labels=list(map(label_of, backups)), best=best)
                 intact = {label.id: True for label in await visit.run(check)}
             if unchecked := [backup for backup in unchecked if backup.id not in intact]:
                 intact |= await visit.run(partial(_restorable_by_id, backups=unchecked))
