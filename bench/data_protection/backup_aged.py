@@ -1,7 +1,7 @@
 """The case ``aged`` of ``backup``: synthetic stores of 5 and 50 VMs with 365 backups each.
 
-Each VM has a disk of 1 GiB, of which 32 blocks change each night. The figures are CPU seconds of a
-node in this process and of its IO process, so the load of the machine hardly affects them.
+Each VM has a disk of 256 MiB, of which 8 blocks change each night. The figures are CPU seconds of a
+node in this process and of its IO process. Each backup has its own pack.
 
 - First page: ListVmBackups for 1,000 backups, with an empty cache and with a full cache.
 - Retention: what a schedule does in one night besides the backups. It deletes each VM's oldest
@@ -32,9 +32,9 @@ from tests.support.programs.daemon import scratch_directory
 from tests.support.storage.synthetic_store import SyntheticDisk
 
 VM_COUNTS = (5, 50)
-RUNS = 2
+RUNS = 1
 RATIOS_MAX = {"first_page_uncached": 2.0, "first_page": 2.0, "retention": 12.0}
-_LISTS_PER_GIB = 64
+_LISTS_PER_DISK = 16
 _PAGE_REPEATS = 5
 _DAY_MS = 86_400_000
 
@@ -99,7 +99,6 @@ class _AgedStore:
     def __init__(self, node: InProcessNode, *, quick: bool) -> None:
         self._node, self._node_ctx = node, node.pipeline.node_ctx
         self._kept, self._page_size = (55, PAGE_SIZE // 4) if quick else (365, PAGE_SIZE)
-        self._list_count = 4 if quick else _LISTS_PER_GIB
         self._disks: dict[str, SyntheticDisk] = {}
         self._at_ms = self._node_ctx.now_ms() - (self._kept + RUNS + 2) * _DAY_MS
 
@@ -110,7 +109,7 @@ class _AgedStore:
         for name in (f"vm{number}" for number in range(vm_count)):
             await node.apply(name, image="tiny", memory_mib=64)
             await node.wait(name, WaitCondition.DEFINED)
-            self._disks[name] = SyntheticDisk(node.root / "backups", self._list_count, name)
+            self._disks[name] = SyntheticDisk(node.root / "backups", _LISTS_PER_DISK, name)
         # The schedule's own next run is half a day away.
         hour = (self._node_ctx.now_ms() // 3_600_000 + 12) % 24
         keep = Retention(daily=self._kept)

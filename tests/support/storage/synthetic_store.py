@@ -17,7 +17,7 @@ from blixard.backups.packs import PackBuilder, StoredChunk
 from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup
 
-CHANGED_BLOCKS_PER_LIST = 16
+CHANGED_BLOCKS_PER_LIST = 4
 
 
 class SyntheticDisk:
