@@ -34,15 +34,19 @@ MEMORY_MIB_MAX = 300
 _VMS = ("vm1", "vm2")
 _PACKS_PER_LIST = 5
 _PACKS_PER_FILE = 1024
-_FREE_BYTES_PER_PACK = 36_000
+_ROW_BYTES = 64
+"""The space for a chunk in the index. The other files need as much as 40 chunks per pack."""
 _UUID = "0b5e7a52-1c6f-4d0e-9a3b-7f1d2c4e8a90"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
-    """Run the case."""
-    pack_count = (10 << 40) // PACK_BYTES // (64 if quick else 1)
+    """Run the case. With `quick`, the index has all packs, but only 8 chunks of each."""
+    pack_count = (10 << 40) // PACK_BYTES
+    chunks_per_pack = 8 if quick else PACK_BYTES // CHUNK_BYTES
     with scratch_directory() as root:
-        if shutil.disk_usage(root).free < (needed := pack_count * _FREE_BYTES_PER_PACK):
+        if shutil.disk_usage(root).free < (
+            needed := pack_count * (chunks_per_pack + 40) * _ROW_BYTES
+        ):
             raise CannotMeasure(f"{root} has less than {needed >> 20} MiB free")
         settings = {"backup.stores": f"nas={root}/nas", "backup.scrub_interval_hours": "0"}
         daemon = DaemonProcess(root, name="bench", settings=settings)
@@ -53,7 +57,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 progress(f"creating {pack_count} packs and their index")
                 (index,) = (daemon.data_dir / "backup-indexes").glob("*.db")
                 _write_store(root / "nas", pack_count)
-                _fill_index(index, pack_count)
+                _fill_index(index, pack_count, chunks_per_pack)
                 results = _measure_jobs(client, daemon, progress)
                 results["large_index_bytes"] = index.stat().st_size
         finally:
@@ -61,7 +65,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         if sum(1 for _ in root.glob("nas/packs/*/*")) < pack_count:
             raise CannotMeasure("pruning has removed packs that a backup needs")
     peak = max(value for name, value in results.items() if name.endswith("_mib"))
-    what = f"MiB of memory with a store of {pack_count * PACK_BYTES / 2**40:.2f} TiB"
+    what = f"MiB of memory with {pack_count} packs and {pack_count * chunks_per_pack} chunks"
     target = Target(what=what, value=peak, op="<=", target=MEMORY_MIB_MAX)
     return Report(name="backup", runs=1, results=results, targets=(target,))
 
@@ -136,7 +140,7 @@ def _write_store(store: Path, pack_count: int) -> None:
     write_manifest(store, backup, {number: digest.hex() for number, digest in enumerate(lists)})
 
 
-def _fill_index(path: Path, pack_count: int) -> None:
+def _fill_index(path: Path, pack_count: int, chunks_per_pack: int) -> None:
     with closing(sqlite3.connect(path)) as db:
         db.executescript(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
@@ -147,7 +151,7 @@ def _fill_index(path: Path, pack_count: int) -> None:
                 "INSERT INTO chunks VALUES (?, ?, ?)",
                 (
                     (_digest(0, n)[16:], n * CHUNK_BYTES, CHUNK_BYTES if n else PACK_BYTES)
-                    for n in range(PACK_BYTES // CHUNK_BYTES)
+                    for n in range(chunks_per_pack)
                 ),
             )
             for number in range(pack_count):
