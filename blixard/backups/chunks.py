@@ -71,6 +71,8 @@ class ChunkStore:
     def close(self) -> None:
         """Close the packs. Chunks that were not flushed are lost."""
         self.reader.close()
+        # The reader refers back to this object, which therefore lives until a garbage collection.
+        self.pack_sizes, self.intact_packs = {}, set()
 
     def rescan(self) -> None:
         """Rescan the packs and update the index."""
