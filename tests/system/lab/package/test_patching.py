@@ -10,6 +10,7 @@ import pytest
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.waiting import wait_until
 from tests.system.lab.package.hosts import Hosts, lab_hosts
+from tests.system.lab.road.emulator import wrapper_script
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3 * TIMEOUT_S)]
 
@@ -51,8 +52,16 @@ def is_reported(hosts: Hosts) -> bool:
     return "outdated QEMU" in hosts.run("node1", "blixard status || true")
 
 
+def avoid_lost_writes(hosts: Hosts) -> None:
+    """Work around QEMU 7's bug with emulated guests, in a place that the upgrade leaves alone."""
+    wrapper = hosts.lab.directory / "qemu-system-x86_64"
+    wrapper.write_text(wrapper_script(f"/usr/bin/{wrapper.name}", memory_mib=128))
+    on_hosts(hosts, f"install {hosts.share(wrapper)} /usr/local/bin; systemctl restart libvirtd")
+
+
 def form_cluster(hosts: Hosts, package: Path) -> None:
     on_hosts(hosts, FAST_DPKG)
+    avoid_lost_writes(hosts)
     hosts.run("node2", "hostname NODE2")
     # Interpreter discovery chooses /usr/bin/python3.11, which Debian 13 does not have.
     variables = {"ansible_python_interpreter": "auto_silent", "blixard_without_majority": True}

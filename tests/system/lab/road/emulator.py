@@ -12,16 +12,20 @@ from tests.system.lab.moves.host import Host
 from tests.system.lab.road.guest import MEMORY_MIB
 
 _QEMU = "/usr/bin/qemu-system-x86_64"
-_BYTES = MEMORY_MIB << 20
-_UNALIGNED_BYTES = _BYTES - 8192
-_WRAPPER = f"""#!/bin/bash
+
+
+def wrapper_script(command: str, memory_mib: int) -> str:
+    """Return a script that passes `command` to ``exec``, for guests with that much memory."""
+    size = memory_mib << 20
+    unaligned = size - 8192
+    return f"""#!/bin/bash
 arguments=() previous=
 for argument; do
-    if [ "$previous" = -m ]; then argument={_UNALIGNED_BYTES}B; fi
-    arguments+=("${{argument/'"size":{_BYTES}'/'"size":{_UNALIGNED_BYTES}'}}")
+    if [ "$previous" = -m ]; then argument={unaligned}B; fi
+    arguments+=("${{argument/'"size":{size}'/'"size":{unaligned}'}}")
     previous=$argument
 done
-exec -a "$0" {_QEMU}.real "${{arguments[@]}}"
+exec {command} "${{arguments[@]}}"
 """
 
 
@@ -30,5 +34,5 @@ def unalign_guest_memory(host: Host) -> None:
     qemu, real = host.path(_QEMU), host.path(f"{_QEMU}.real")
     if not real.exists():
         qemu.rename(real)
-    qemu.write_text(_WRAPPER)
+    qemu.write_text(wrapper_script(f'-a "$0" {_QEMU}.real', MEMORY_MIB))
     qemu.chmod(0o755)
