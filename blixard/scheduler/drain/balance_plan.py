@@ -21,6 +21,7 @@ from blixard.scheduler.drain.load_balance import select_load_steps
 from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement import replica_warnings
+from blixard.scheduler.placement.filters import placement_violation
 from blixard.state.cluster import ClusterState
 
 
@@ -64,7 +65,7 @@ def plan_rebalance(
     ]
     warnings = () if load is None else _unknown_load_warnings(state, load)
     if not steps:
-        return BatchPlan(None, warnings)
+        return BatchPlan(None, _violation_warnings(state) if load is None else warnings)
     notes = (
         *warnings,
         *replica_warnings.plan_warnings(state, steps),
@@ -72,6 +73,15 @@ def plan_rebalance(
     )
     planned = replace(build_operation(OperationKind.BALANCE_CLUSTER, steps, options), notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned), notes)
+
+
+def _violation_warnings(state: ClusterState) -> tuple[str, ...]:
+    """Name the violated placement rules, because an empty plan suggests that there are none."""
+    return tuple(
+        f"VM {vm.name} violates a placement rule, and rebalancing cannot migrate the VM: {rule}"
+        for vm in state.visible_vms()
+        if not (vm.moving or vm.deleting) and (rule := placement_violation(state, vm))
+    )
 
 
 def _unknown_load_warnings(state: ClusterState, load: ClusterLoad) -> tuple[str, ...]:
