@@ -96,8 +96,8 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
 
 
 _AUTHENTICATION_HINT = (
-    "on a node: sudo blixard token create --name NAME --role operator; "
-    "then set BLIXARD_TOKEN to the token that it prints"
+    "on a node: sudo blixard token create --name NAME --role ROLE, with --tenant TENANT for a "
+    "tenant's token; then set BLIXARD_TOKEN to the token that it prints"
 )
 _DATA_LOST = "--data-lost discards the node's local data"
 

@@ -69,7 +69,8 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 
 
 AUTOSTART_WAIT_MESSAGE = (
-    "waiting for VMs earlier in the autostart order to start after the host boot"
+    "waiting for VMs earlier in the autostart order to start after the host boot. To start this "
+    "VM now, set its autostart order to 0"
 )
 
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}

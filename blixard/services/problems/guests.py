@@ -43,7 +43,10 @@ def violated_placements(facts: Facts) -> Iterator[Problem]:
         rule = placement_violation(facts.state, vm)
         if rule and _is_in_service(facts, vm) and not _is_in_transit(facts, vm):
             count += 1
-            remedy = "make room on a node that the rules allow, or change the rules or the labels"
+            remedy = (
+                "change the rules, set any missing labels in a node's setting node.labels, or make "
+                "room on a node that the rules allow: see docs/guides/placement.md"
+            )
             # Planning considers every node, so only the problems that fit into a reply get a plan.
             if count <= PER_KIND_MAX and _can_migrate(facts, vm):
                 remedy = f"run 'blixard vm migrate {vm.name}', or change the placement rules"

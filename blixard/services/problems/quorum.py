@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from blixard.model.cluster import MemberState
 from blixard.model.ha import VOTERS_MIN
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems.facts import Facts
@@ -50,13 +51,13 @@ def risks(facts: Facts) -> Iterator[Problem]:
     critical = topology.critical_hosts()
     voters = [host for host in critical if not topology.survives([host], relays_fail=False)]
     if voters:
-        yield _voter_risk(topology, voters)
+        yield _voter_risk(facts, topology, voters)
     for url, host in topology.relay_hosts.items():
         if host in critical and host not in voters:
             yield _relay_risk(topology, url, host)
 
 
-def _voter_risk(topology: VoterTopology, critical: list[str]) -> Problem:
+def _voter_risk(facts: Facts, topology: VoterTopology, critical: list[str]) -> Problem:
     severity = Severity.WARNING
     if missing := set(topology.voters) - set(topology.reachable):
         detail = f"{len(topology.reachable)} of {len(topology.voters)} voters are reachable"
@@ -64,6 +65,12 @@ def _voter_risk(topology: VoterTopology, critical: list[str]) -> Problem:
     elif len(topology.voters) < VOTERS_MIN:
         severity, detail = Severity.INFO, "a cluster with two voters needs both"
         remedy = "add a third host or a witness: see docs/operations/witness.md"
+        if candidates := [
+            member.name
+            for member in facts.members
+            if not member.votes and member.state is MemberState.READY
+        ]:
+            remedy = f"add a third voter with 'blixard cluster promote {min(candidates)}'"
     else:
         pairs = [pair for pair, relays in topology.indirect.items() if not relays]
         detail = "; ".join(f"{first} has no path to {second}" for first, second in pairs)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.model.transport import PathKind
 from blixard.services.problems.rules import find_problems
@@ -27,6 +28,17 @@ def test_the_remaining_voters_are_critical_after_a_failure() -> None:
     world = World()
     world.lose("n2")
     assert outcome(world) == (0, "n1 n3", ["quorum_at_risk"])
+
+
+def test_two_voters_are_advised_to_promote_a_reachable_learner() -> None:
+    def remedy() -> str:
+        return next(found.remedy for found in world.problems() if found.kind == "quorum_at_risk")
+
+    world = World()
+    world.put("members", "n3", replace(world.state.members["n3"], role="learner"))
+    assert "'blixard cluster promote n3'" in remedy()
+    world.lose("n3")
+    assert "add a third host" in remedy()
 
 
 def test_a_relay_fails_together_with_the_voter_on_its_host() -> None:
