@@ -14,7 +14,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
-from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec
+from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState
 from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.coverage import vm_change_warnings
@@ -252,7 +252,13 @@ class RestorePlan:
                 by_id=bool(self._request.backup),
             )
             return current
-        if reason := rules.replace_blocker(state, current):
+        # The command's rule refuses a running VM. Other obstacles are reported first, so that
+        # the caller does not stop a guest for a restore that is then refused.
+        needs_stop = (
+            current.state in {VmState.RUNNING, VmState.PAUSED}
+            and rules.replace_error_reason(current) == Reason.VM_NOT_STOPPED
+        )
+        if not needs_stop and (reason := rules.replace_blocker(state, current)):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 reason,

@@ -153,3 +153,15 @@ def test_backup_and_restore_jobs_say_what_they_select(job: Job, task: Task) -> N
     assert task("vm_info", name="web")["vms"][0]["spec"]["labels"] == {"os": "linux"}
     output = job("restore", "--check", **copy, restore_replace="yes")
     assert "of db overwrites the disks and settings of VM web" in output
+
+
+@pytest.mark.long
+def test_a_refused_restore_leaves_the_guest_running(job: Job, task: Task) -> None:
+    task("vm", name="shop", state="started", **SMALL)
+    task("backup", state="initialized")
+    task("backup", name="shop")
+    task("vm", name="shop", deletion_protection=True)
+    output = job("restore", restore_vm="shop", restore_replace="yes", fails=True)
+    assert task("vm", name="shop", deletion_protection=False)["vm"]["power"] == "running"
+    assert "has deletion protection" in output
+    assert "changed=2" in job("restore", restore_vm="shop", restore_replace="yes")

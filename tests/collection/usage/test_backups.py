@@ -28,7 +28,7 @@ async def test_the_second_run_changes_nothing(
     await run("backup", code=2)  # fails as if the store were not mounted
     await client.init_vm_backup_store("nas")
     assert await run("backup", "--check", "-ebackup_verify=true") == 1
-    assert await run("backup", "-ebackup_labels=tier=none") == 0
+    assert await run("backup", "-ebackup_labels=tier=none", code=2) == 0
     assert await client.vm_backups() == ()
     assert [await run("backup", "-ebackup_verify=true") for _ in range(2)] == [1, 0]
     taken = {backup.name: backup for backup in await client.vm_backups()}

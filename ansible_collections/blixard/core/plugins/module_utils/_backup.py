@@ -348,7 +348,8 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         last = client.stream_last("VmService/RestoreVm", request, IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         is_on = old is not None and old["status"]["state"] != "stopped" and error.code == "failed_precondition"
-        if not check_mode or not is_on or params["host_is_off"] or error.field != "replace":
+        needs_stop = is_on and error.field == "replace" and error.reason != "deletion_protected"
+        if not check_mode or not needs_stop or params["host_is_off"]:
             raise
         listing = dict(_store_fields(params), name=params["name"])
         chosen = backup or _default_backup(client.call("VmService/ListVmBackups", listing))
