@@ -35,7 +35,8 @@ def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     planned = _plan(state, desired)
     if not isinstance(planned.body, c.ChangeVm):
         return planned
-    return replace(planned, warnings=(*planned.warnings, *_schedule_warnings(state, planned.body)))
+    warnings = _schedule_warnings(state, planned.body) + _forward_warnings(state, planned.body)
+    return replace(planned, warnings=(*planned.warnings, *warnings))
 
 
 def _plan(state: ClusterState, desired: DesiredVm) -> VmPlan:
@@ -147,6 +148,21 @@ def _schedule_warnings(state: ClusterState, change: c.ChangeVm) -> tuple[str, ..
     )
     changed = replace(renamed, spec=change.spec, tenant=change.tenant or vm.tenant)
     return broken or vm_change_warnings(state, vm, changed)
+
+
+def _forward_warnings(state: ClusterState, change: c.ChangeVm) -> tuple[str, ...]:
+    """Warn if adding or removing an interface also removes all port forwards of another."""
+    vm = state.vms[change.uuid]
+    if len(vm.spec.nics) == len(change.spec.nics):
+        return ()
+    without_forwards = {(nic.mac, nic.network) for nic in change.spec.nics if not nic.forwards}
+    return tuple(
+        f"host port {forward.host_port} is no longer forwarded to port {forward.guest_port} of VM "
+        f"{vm.name}: to keep a forward, list it with its interface"
+        for nic in vm.spec.nics
+        if (nic.mac, nic.network) in without_forwards
+        for forward in nic.forwards or ()
+    )
 
 
 def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:

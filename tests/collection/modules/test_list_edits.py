@@ -6,7 +6,16 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from ansible_collections.blixard.core.plugins.module_utils._argspec import SECURITY_GROUP
+import pytest
+
+from ansible_collections.blixard.core.plugins.module_utils._argspec import (
+    BACKUP_SCHEDULE,
+    OFFSITE_COPY,
+    SECURITY_GROUP,
+)
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils._deletions import check_entry_removals
+from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
     check_missing_values,
 )
@@ -106,3 +115,33 @@ def test_results_of_info_modules_are_valid_input(task: Task) -> None:
     assert not task("vm", name="db", **nested)["changed"]
     task("vm", name="db", state="absent")
     task("volume", name="read", state="absent")
+
+
+def test_adding_an_interface_warns_about_omitted_forwards(task: Task) -> None:
+    vm = partial(task, "vm", name="db")
+    forwarded = {"network": "nat", "forwards": [{"host_port": 2222, "guest_port": 22}]}
+    vm(nics=[forwarded], **SMALL)
+    assert "warnings" not in vm(nics=[forwarded, {"network": "user"}], check=True)
+    (warning,) = vm(nics=[{"network": "nat"}, {"network": "user"}], check=True)["warnings"]
+    assert "host port 2222 is no longer forwarded" in warning
+
+
+def test_removing_a_rule_from_an_unknown_group_warns(task: Task) -> None:
+    result = task("security_group", name="misspelt", remove_ingress=tcp(22), check=True)
+    assert "check the name" in result["warnings"][0]
+
+
+def test_removing_an_entry_never_deletes_the_resource() -> None:
+    vm = {"state": "absent", "remove_labels": ["trial"]}
+    for arguments in (vm, {"vms": [vm]}, {"state": "absent", "remove_ingress": tcp(22)}):
+        with pytest.raises(ApiError, match="would delete the whole resource"):
+            check_entry_removals(arguments)
+    check_entry_removals({"defaults": {"remove_labels": ["trial"]}, "vms": [{"state": "absent"}]})
+
+
+@pytest.mark.parametrize("module", [BACKUP_SCHEDULE, OFFSITE_COPY])
+def test_retention_rules_without_values_remove_no_rule(module: dict[str, Any]) -> None:
+    clean = partial(without_empty, module["argument_spec"])
+    assert clean({"keep": {"daily": "", "last": None}}) == {}
+    assert clean({"keep": {"daily": "", "last": 0}}) == {"keep": {"last": 0}}
+    assert clean({"keep": {}}) == {"keep": {}}

@@ -12,3 +12,4 @@ bugfixes:
   - blixard_vm - ignore ``clone_of`` with ``state=absent``, and warn about an interface with an empty ``network``.
   - blixard_token - warn about an empty list of ``tenants``.
   - blixard_deleted_vm - fail ``state=undeleted`` if a new VM has the name of a purged VM.
+  - blixard_backup_schedule, blixard_offsite_copy - keep the retention rules if no rule in ``keep`` has a value.

@@ -28,9 +28,13 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if params["state"] == "absent":
         result = delete(client, "security group", "SecurityGroupService/DeleteSecurityGroup", params, check_mode)
         return dict(result, group=None)
-    reply = call_despite_conflicts(client, "SecurityGroupService/SetSecurityGroup", _request(params, check_mode))
+    request = _request(params, check_mode)
+    reply = call_despite_conflicts(client, "SecurityGroupService/SetSecurityGroup", request)
+    warnings = reply.get("warnings", [])
+    if "remove" in request and not reply["before"]:
+        warnings.append(f"{subject} is new, so it has no entries to remove: check the name")
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
-    return dict(result, group=reply["group"], warnings=reply.get("warnings", []))
+    return dict(result, group=reply["group"], warnings=warnings)
 
 
 def info(client: Client, params: dict) -> dict:

@@ -19,7 +19,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._http import parse_endpoints
 from ansible_collections.blixard.core.plugins.module_utils._redaction import without_secrets
 from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
-from ansible_collections.blixard.core.plugins.plugin_utils._deletions import may_delete_data
+from ansible_collections.blixard.core.plugins.plugin_utils._deletions import check_entry_removals, may_delete_data
 from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import check_connection, check_missing_values
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
@@ -91,6 +91,7 @@ class ApiAction(ActionBase):
             return dict(result, failed=True, msg=str(error))
         warnings = []
         try:
+            check_entry_removals(args)
             warnings += check_missing_values(self.SPEC, args)
             args, more = coerce_strings(spec, without_empty(spec, args))
             warnings += more

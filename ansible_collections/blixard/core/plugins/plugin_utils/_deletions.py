@@ -10,9 +10,11 @@ from collections.abc import Mapping
 
 from ansible.module_utils.parsing.convert_bool import boolean
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 DELETING_STATES = ("absent", "purged", "pruned", "reverted", "discarded")
 _DELETING_FLAGS = ("purge", "replace", "data_lost", "host_is_off")
+_ENTRY_REMOVALS = ("remove_labels", "remove_ingress", "remove_egress", "remove_allowed_addresses")
 
 
 def is_deletion(spec: Mapping, args: Mapping) -> bool:
@@ -30,6 +32,15 @@ def may_delete_data(spec: Mapping, params: Mapping) -> bool:
     """Return whether a task is a deletion, or has a setting that makes the cluster delete copies of VMs."""
     removes_replicas = any((options.get("protect") or {}).get("copies") == 0 for options in _option_sets(params))
     return is_deletion(spec, params) or removes_replicas or params.get("keep") is not None
+
+
+def check_entry_removals(args: Mapping) -> None:
+    """Refuse a task that is meant to remove a label or a rule, but would delete the VM or the security group."""
+    for options in _option_sets(args):
+        for name in _ENTRY_REMOVALS:
+            if options.get(name) and state_of(options) == "absent":
+                message = "state=absent would delete the whole resource: omit the state to remove only these entries"
+                raise ApiError("invalid_argument", message, field=name)
 
 
 def state_of(options: Mapping) -> str:

@@ -25,11 +25,21 @@ def without_empty(spec: Mapping, args: Mapping) -> dict:
     result = {}
     for name, value in args.items():
         option = spec.get(name)
+        if _has_only_unset_rules(option, value):
+            continue
         is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTORS
         if value != "" or is_kept or option is _OFFSITE_NODE:
             has_suboptions = option and "options" in option and name not in _RULE_LISTS
             result[name] = _without_empty_suboptions(option["options"], value) if has_suboptions else value
     return result
+
+
+def _has_only_unset_rules(option: Mapping | None, value: object) -> bool:
+    """Return whether backup retention rules would turn into `keep: {}`, which removes all rules."""
+    rules = (option or {}).get("options", {})
+    if "daily" not in rules or not isinstance(value, Mapping) or not value:
+        return False
+    return all(rule in rules and count in ("", None) for rule, count in value.items())
 
 
 def _without_empty_suboptions(spec: Mapping, value: object) -> object:
