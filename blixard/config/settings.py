@@ -487,7 +487,8 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     backend: Annotated[
         Literal["libvirt", "fake"],
         _meta(
-            "Hypervisor backend. fake only simulates VMs in memory, for testing without libvirt."
+            "Hypervisor backend. fake only simulates VMs in memory, for testing without libvirt. "
+            "Its VMs cannot migrate between daemon processes."
         ),
     ] = "libvirt"
     libvirt_uri: Annotated[str, _meta("libvirt connection URI.", form="uri")] = "qemu:///system"
