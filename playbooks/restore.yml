@@ -71,6 +71,22 @@
             msg: >-
               Backup {{ restored_id }} of {{ chosen_vm }} overwrites the disks and settings of VM {{ restored_name }}
 
+        - name: Try the restore in check mode, which warns if the VM still runs
+          blixard.core.blixard_backup:
+            name: "{{ chosen_vm }}"
+            # Without an ID, the cluster also refuses to discard a damaged VM's newer replica.
+            backup: "{{ [restored_id if chosen_new_name else chosen_backup] | select | list }}"
+            store: "{{ chosen_store }}"
+            node: "{{ chosen_node }}"
+            state: restored
+            new_name: "{{ chosen_new_name or omit }}"
+            replace: true
+            keep_identity: "{{ restore_keep_identity }}"
+            start: "{{ restore_start }}"
+          check_mode: true
+          diff: false
+          changed_when: false
+
         - name: Verify the backup while the VM still runs
           blixard.core.blixard_backup:
             name: "{{ chosen_vm }}"
