@@ -103,6 +103,9 @@ async def follow(session: Session, which: OperationReference, wait_timeout: Time
 
     with watch_operations(session, wait_timeout, on_update) as watch:
         operation = await watch.wait_completed(operation)
+    if operation.kind in BACKUP_KINDS:  # The other kinds show their notes when they start.
+        for note in operation.notes:
+            session.print_note(note)
     session.show_result(operation, format_outcome(operation))
 
 

@@ -20,6 +20,7 @@ from blixard.model.operation import (
     DataPathChoice,
     MigrationWay,
     Operation,
+    OperationKind,
     OperationState,
     Progress,
     ReplicaUse,
@@ -245,6 +246,20 @@ async def test_follow_prints_each_phase(run: Run, cluster: ApiNode) -> None:
         "web1 from demo1 to demo2: completing",
         MIGRATED.rstrip(),
     ]
+
+
+async def test_follow_prints_the_warnings_of_a_restore(run: Run, cluster: ApiNode) -> None:
+    restore, note = replace(WEB1, kind=OperationKind.RESTORE_VM), "volume data is renamed"
+
+    async def follow(call: Call) -> AsyncIterator[r.OperationReply]:
+        done = replace(restore, state=OperationState.COMPLETED, notes=(note,))
+        yield r.OperationReply(operation=done)
+
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(restore,)))
+    cluster.answer("GetOperation", r.OperationReply(operation=restore))
+    cluster.override("FollowOperation", follow)
+    result = await run("operation", "follow", "web1")
+    assert (result.code, result.err) == (0, f"{note}\n")
 
 
 def script_cancel(cluster: ApiNode, operation: Operation) -> None:
