@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import os
 import random
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -41,7 +40,7 @@ class BackupStores:
 
     :param paths: the directory of each store that can receive backups.
     :param buckets: the bucket file of each store that is an S3 bucket.
-    :param indexes: the directory for the node's chunk indexes.
+    :param indexes: the directory for the node's chunk indexes and caches, or None to keep neither.
     :param owner: returns a string that identifies this node among all nodes of all clusters.
     :param keys: the key file of each encrypted store.
     :param old_keys: the cluster key files of other clusters, for decrypting the cloud-init
@@ -55,7 +54,7 @@ class BackupStores:
         self,
         paths: Mapping[str, Path],
         *,
-        indexes: Path,
+        indexes: Path | None,
         owner: Callable[[], str],
         on_failure: Callable[[BaseException], None],
         keys: Mapping[str, Path],
@@ -134,7 +133,8 @@ class BackupStores:
         if len(handles) >= HANDLES_MAX:
             message = f"backup store {name} is already serving {HANDLES_MAX} requests: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
-        index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
+        index_name = f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
+        index = None if self._indexes is None else self._indexes / index_name
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
         root = StorePath(path, Connection(local_end, is_read_only=self.is_read_only()))
@@ -235,16 +235,13 @@ class BackupStores:
 async def open_directory(path: Path, key: Path | None) -> AsyncIterator[BackupStores]:
     """Provide a directory, or the bucket of a bucket file, as the only store, outside a daemon.
 
-    Outside a daemon there is no cached chunk index, so jobs that read chunks must pass
-    ``indexed=False``.
-
     :param path: an absolute path.
     """
     name, is_bucket = path.name, await in_thread(path.is_file)
     stores = BackupStores(
         {} if is_bucket else {name: path},
         buckets={name: path} if is_bucket else {},
-        indexes=Path(os.devnull),
+        indexes=None,
         owner=socket.gethostname,
         # A failure of the IO process needs no handler, because the job then loses its connection
         # and fails too.

@@ -61,10 +61,12 @@ async def extract(
     from blixard.backups.extract import extract_backup  # noqa: PLC0415
     from blixard.backups.packs import CorruptDataError  # noqa: PLC0415
     from blixard.backups.stores import open_directory  # noqa: PLC0415
+    from blixard.observability import logging  # noqa: PLC0415
     from blixard.scheduler.backup.choice import explain_choice  # noqa: PLC0415
 
     if target is not None and not name:
         raise typer.BadParameter("--to needs the name of a VM", param_hint="NAME")
+    logging.configure("warning", "text")  # Unconfigured, structlog writes to standard output.
     async with open_directory(directory, key) as stores:
         try:
             listing = await find_backups(

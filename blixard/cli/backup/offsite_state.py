@@ -51,10 +51,12 @@ async def fetch_state(
     from blixard.backups.offsite import cluster_state  # noqa: PLC0415
     from blixard.backups.packs import CorruptDataError  # noqa: PLC0415
     from blixard.backups.stores import open_directory  # noqa: PLC0415
+    from blixard.observability import logging  # noqa: PLC0415
     from blixard.security import keyfiles  # noqa: PLC0415
 
     if not await in_thread(bucket_file.is_file):
         raise invalid("bucket_file", f"{bucket_file} is not a file: give the path of a bucket file")
+    logging.configure("warning", "text")  # Unconfigured, structlog writes to standard output.
     async with open_directory(bucket_file, key) as stores, stores.open_store("") as bucket:
         labels = await bucket.run(lambda store: cluster_state.list_state_backups(store.directory))
         labels = [label for label in labels if backup in {"", label.id}]

@@ -49,7 +49,9 @@ async def plan(
         blixard cluster recovery plan cluster.state
     """
     from blixard.cli.cluster.recovery_plan import make_plan  # noqa: PLC0415 - slow to import
+    from blixard.observability import logging  # noqa: PLC0415
 
+    logging.configure("warning", "text")  # Unconfigured, structlog writes to standard output.
     found = await make_plan(file, settings, lost_pools or (), rehearsal=rehearsal)
     lines = [
         f"state of {format_time(found.state_at_ms)}, with the nodes {', '.join(found.nodes)}",

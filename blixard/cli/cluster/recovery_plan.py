@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from functools import partial
 from pathlib import Path
@@ -71,7 +70,7 @@ async def _search(settings: Settings, state: ClusterState) -> SearchResult:
         directories,
         buckets=buckets,
         keys=keys,
-        indexes=Path(os.devnull),  # A search reads no chunks.
+        indexes=None,
         owner=lambda: settings.node.name,
         on_failure=lambda error: None,  # The search reports the failure of an IO process.
         is_read_only=lambda: True,

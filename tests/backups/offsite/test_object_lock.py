@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import time
 from pathlib import Path
@@ -64,6 +65,15 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
     fetched = run_command(*command.split(), str(tmp_path / "state"))
     assert fetched.returncode == 0, fetched.stderr
     assert unpack((tmp_path / "state").read_bytes()).offsite_copies["offsite"].spec.lock_days == 5
+
+    # The role recover_site parses this output.
+    (tmp_path / "settings").write_text(
+        f'[backup]\nbuckets.offsite = "{tmp_path}/offsite.toml"\nkeys.offsite = "{tmp_path}/key"\n'
+    )
+    command = f"cluster recovery plan {tmp_path}/state --settings {tmp_path}/settings --output json"
+    plan = run_command(*command.split())
+    assert plan.stderr == ""
+    assert [vm["point"]["id"] for vm in json.loads(plan.stdout)["vms"]] == [second.id]
 
 
 @pytest.mark.long
