@@ -38,13 +38,13 @@
       ansible.builtin.import_tasks: state.yml
       when: inventory_hostname == blixard_recover_first and not blixard_recover_is_restored and not ansible_check_mode
   always:
+    # Runs on every host, because blixard_recover_first no longer names a host that has failed.
     - name: Remove the temporary files
       ansible.builtin.file:
         path: "{{ blixard_recover_directory }}"
         state: absent
       changed_when: false
       check_mode: false
-      when: inventory_hostname == blixard_recover_first
 
 - name: Join the other hosts
   ansible.builtin.include_role:
