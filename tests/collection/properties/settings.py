@@ -104,7 +104,9 @@ def _access(state: ClusterState, secrets: SecretBox) -> Iterator[tuple[Any, ...]
 def _activity(state: ClusterState) -> Iterator[tuple[Any, ...]]:
     yield "ha/", _fields(state, "ha_disarmed")
     yield "restore_pause/", {"paused": state.restore_pause is not None}
-    yield "backup/", dict(Counter(f"{o.kind} {o.name}" for o in state.backup_operations.values()))
+    # The cluster starts off-site runs by itself, at any time.
+    requested = (o for o in state.backup_operations.values() if o.kind != "offsite_copy")
+    yield "backup/", dict(Counter(f"{o.kind} {o.name}" for o in requested))
     for name, cordon in state.cordons.items():
         yield f"node/{name}", _fields(cordon, "node reason")
     for name, member in state.members.items():
