@@ -36,9 +36,9 @@ def complete_backups(
                 chunks.require(digests)
         references = References(store.directory, store.cache, chunks.read_lists)
         # Checking all packs at once is much faster, but does not tell which backups lack a chunk.
-        holders: set[tuple[str, ...]] = set()
-        walked = references.walk(labels, lambda digests: holders.update(index.locate(digests)))
-        if not chunks.has_one_of_each(holders):
+        with index.marking_needed() as mark:
+            walked = references.walk(labels, mark)
+        if not chunks.has_one_of_each(index.locate_needed()):
             walked = references.walk(labels, chunks.require)
         return walked.complete
     return set()

@@ -161,6 +161,14 @@ class ChunkIndex:
         """Return the given digests that are marked as needed."""
         return {row[0] for row in self._query_digests("SELECT digest FROM noted", digests)}
 
+    def locate_needed(self) -> list[tuple[str, ...]]:
+        """Return each distinct group of packs that hold a needed chunk; () for a missing chunk."""
+        rows = self._db.execute(
+            "SELECT DISTINCT (SELECT group_concat(name, ' ') FROM pieces CROSS JOIN packs "
+            "ON id = pack WHERE digest = noted.digest) FROM noted"
+        )
+        return [tuple((names or "").split()) for (names,) in rows]
+
     def needed_bytes(self, packs: Iterable[str]) -> dict[str, int]:
         """Return the size of the needed chunks in each pack.
 
