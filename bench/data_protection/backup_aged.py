@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from bench.common.processes import total_cpu_seconds
 from bench.report import CannotMeasure, Progress, Report, Target
@@ -68,6 +69,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 async def _measure(root: Path, vm_count: int, *, quick: bool) -> dict[str, float]:
     node = InProcessNode(root)
+    # The scrub would start after some minutes, and so add its CPU time only to the larger store.
+    without_scrub = replace(node.settings.backup, scrub_interval_hours=0)
+    node.settings = replace(node.settings, backup=without_scrub)
     await node.start()
     try:
         store = _AgedStore(node, quick=quick)
