@@ -76,7 +76,7 @@ async def plant_through_api(client: AsyncClient, root: Path, own_address: str) -
     with pytest.raises(BlixardError, match="quota vms"):
         await client.create_vm(VmSpec(name="web2", image="tiny"))
     with pytest.raises(BlixardError, match="user_data"):
-        await client.create_vm(VmSpec(name="web3", image="tiny", user_data=USER_DATA * 10000))
+        await client.create_vm(VmSpec(name="web3", image="tiny", user_data=USER_DATA * 50000))
     host, port = own_address.split(":")
     bmc = BmcSettings(
         address=host, port=int(port), username="u", system_uri="/redfish/v1/Systems/1"

@@ -82,7 +82,7 @@ SAFE_DEFAULTS = (
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
-    "end_wait with_backups with_offsite"
+    "end_wait release with_backups with_offsite"
 )
 """The names of the options whose default neither grants access nor destroys data."""
 

@@ -127,7 +127,7 @@ def test_kill_9_during_key_creation_leaves_no_partial_key(daemons: Daemons, mark
     daemon = daemons("one")
     daemon.start()
     assert {path.name for path in pki.iterdir()} == {
-        *("ca.pem", "ca.key", "node.pem", "peer.key", KEY_FILE)
+        *("ca.pem", "ca.key", "node-name", "node.pem", "peer.key", KEY_FILE)
     }
     with client_with_image(daemon) as client:
         client.create_vm(VmSpec(name="web1", image="base", user_data=marker))

@@ -85,7 +85,7 @@ async def hosts(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
         monkeypatch.setattr(loop, "INTERVAL_SECONDS", 0.2)
     monkeypatch.setattr(
         "blixard.daemon.cluster.leader_loops.timings_for_lease",
-        lambda lease_ms: HaTimings(fault_grace_ms=0, next_node_ms=0),
+        lambda lease_ms, **settings: HaTimings(fault_grace_ms=0, next_node_ms=0),
     )
     async with AsyncExitStack() as stack:
         root = stack.enter_context(scratch_directory())

@@ -101,7 +101,7 @@ async def test_learner_does_not_receive_the_ca_key(first: SeedNode, tmp_path: Pa
     staging.complete(tmp_path / "data")
     keys = tmp_path / "data" / "pki"
     assert {path.name for path in keys.iterdir()} == {
-        *("ca.pem", "ca.key.with-voters", "node.pem", "peer.key", "secrets.key")
+        *("ca.pem", "ca.key.with-voters", "node-name", "node.pem", "peer.key", "secrets.key")
     }
     credentials = pki.ensure(keys, identity=identity, names=["another"], now=datetime.now(UTC))
     assert (credentials.issue_reason, credentials.renewal_reason) == (

@@ -11,6 +11,7 @@ from msgspec import inspect
 
 from blixard.model.base import Value
 from blixard.model.replicated import legacy_json
+from blixard.model.requests import SetMemberRoleRequest
 from blixard.schema.methods import METHODS
 
 REQUESTS = sorted({method.request for method in METHODS}, key=lambda cls: cls.__name__)
@@ -87,4 +88,7 @@ def test_no_map_loses_an_entry(cls: type[Value]) -> None:
 def test_other_requests_keep_their_bytes(cls: type[Value]) -> None:
     for request in variants(inspect.type_info(cls), [{"z": "", "a": "b", "n": 1}]):
         data = msgspec.json.encode(request, order="deterministic")
-        assert legacy_json.older_form(data) == encoded_by_0_13(data)
+        released = data
+        if cls is SetMemberRoleRequest:  # The released request has no such field.
+            released = data.replace(b',"dry_run":false', b"")
+        assert legacy_json.older_form(data) == encoded_by_0_13(released)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -94,6 +95,14 @@ async def test_refused_removal_does_not_demote_the_voter(node: InProcessNode) ->
     assert node.state.members["n1"].role is VOTER
 
 
+@pytest.fixture
+def responding_voters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let each probe succeed, because the other members exist only in the log."""
+    probe = AsyncMock(return_value=True)
+    monkeypatch.setattr("blixard.services.cluster.members.is_reachable", probe)
+
+
+@pytest.mark.usefixtures("responding_voters")
 async def test_voter_needed_for_quorum_cannot_be_removed_or_demoted(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,6 +122,7 @@ async def test_voter_needed_for_quorum_cannot_be_removed_or_demoted(
     await node.log.until(lambda now: now.voters == (1, 2) and not now.learners)
 
 
+@pytest.mark.usefixtures("responding_voters")
 async def test_removed_leader_transfers_leadership_and_the_next_leader_continues(
     node: InProcessNode,
 ) -> None:
