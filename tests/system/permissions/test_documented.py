@@ -277,6 +277,8 @@ PROMISES = {
     "::test_a_token_of_another_tenant_is_not_revoked",
     "Moving a volume to another pool": "services/pools/test_authorization.py"
     "::test_a_move_needs_more_than_the_permission_to_resize",
+    "`token_expiring`": "daemon/recovery/test_host_advice.py"
+    "::test_expired_client_certificate_is_revoked",
 }
 COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/test_vm.py"
 
