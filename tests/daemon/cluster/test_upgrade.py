@@ -172,8 +172,10 @@ async def test_nodes_of_0_3_0_get_peer_ids_during_a_rolling_upgrade(tmp_path: Pa
 
 
 def without_new_fields(vm: Vm) -> Vm:
-    """Normalize the fields that earlier versions do not report: tenant and machine type."""
-    return replace(vm, tenant=vm.tenant or DEFAULT, status=replace(vm.status, machine=""))
+    """Normalize the fields that earlier versions do not report."""
+    return replace(
+        vm, tenant=vm.tenant or DEFAULT, status=replace(vm.status, machine="", backup=None)
+    )
 
 
 async def all_resources(client: AsyncClient) -> tuple[object, ...]:
