@@ -110,7 +110,8 @@
         new_name: "{{ chosen_new_name or omit }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
-        drop_labels: "{{ chosen_drops | split(',') | map('trim') | select if chosen_drops is string else chosen_drops }}"
+        drop_labels: >-
+          {{ chosen_drops | split(',') | map('trim') | select if chosen_drops is string else chosen_drops }}
         start: "{{ restore_start }}"
       register: restored
 

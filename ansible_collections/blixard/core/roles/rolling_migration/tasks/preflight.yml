@@ -13,6 +13,7 @@
 - name: Divide the hosts into batches
   ansible.builtin.set_fact:
     blixard_turns: >-
-      {{ blixard_works | blixard.core.rolling_turns(blixard_cluster, at_once=1 if blixard_debian_release else blixard_at_once,
+      {{ blixard_works | blixard.core.rolling_turns(blixard_cluster,
+                                                    at_once=1 if blixard_debian_release else blixard_at_once,
                                                     without_majority=blixard_without_majority) }}
   run_once: true

@@ -171,5 +171,5 @@ def test_missing_kvm_fills_one_row():
     observations = healthy(checks)
     for host in "ab":
         observations[host]["doctor"] = {"findings": [{"level": "warn", "check": "kvm", "message": "no-VT", "remedy": "x"}]}
-    table = report(observations, checks, **dict(LIMITS, allow_emulation=True))["table"]
-    assert [line.split() for line in table if "kvm" in line] == [["WARN", "kvm", "a,b", "-", "no-VT"]]
+    table = report(observations, checks, **LIMITS)["table"]
+    assert [line.split() for line in table if "kvm" in line] == [["FAIL", "kvm", "a,b", "-", "no-VT"]]
