@@ -40,7 +40,7 @@
           diff: false
           register: comparison
 
-        - name: Refuse to replace other user-data
+        - name: Refuse to replace other user-data # noqa: no-handler
           ansible.builtin.fail:
             msg: >-
               VM {{ chosen_name }} exists, and the SSH keys would replace all of its user-data. Nothing was changed.
