@@ -108,7 +108,7 @@ def _table_script(senders: Collection[Address]) -> str:
     timeout = f"flags dynamic,timeout; timeout {round(ROUND_SECONDS * 1500)}ms"
     sets = rules = ""
     for version, family in _FAMILIES.items():
-        if addresses := ", ".join(sorted(str(one) for one in senders if one.version == version)):
+        if addresses := ", ".join(sorted(str(ip) for ip in senders if ip.version == version)):
             name, key = f"arrivals{version}", f"{family} saddr . udp length"
             sets += f"set {name} {{ typeof {key}; {timeout}; }}\n"
             rules += (
