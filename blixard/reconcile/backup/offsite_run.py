@@ -47,6 +47,7 @@ from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.scheduler.backup.offsite import lock_until, retained_ids
 from blixard.state.nodes.state_backup import pack
+from blixard.state.replication.recovery_points import needs_recovery
 
 PRUNE_INTERVAL_MS = 6 * 3_600_000
 """The minimum time between two prunings of a bucket, each of which goes through its index."""
@@ -316,6 +317,9 @@ class _Run:
             tenants |= self._retention.confirmed_tenants(store, unread)
         deletable: dict[tuple[str, str], list[BackupLabel]] = {}
         for label in sorted(unlocked - self._retained(related, damaged)):
+            # Weeks can pass after a release, and the backup may now be the VM's best copy.
+            if label in self._releases.labels and needs_recovery(self._ports.state(), label.uuid):
+                continue
             if self._retention.cluster_of(label) == cluster_id or label in self._releases.labels:
                 deletable.setdefault((label.name, tenants[label]), []).append(label)
         return deletable

@@ -97,3 +97,11 @@ def _node_problem(state: ClusterState, node: str) -> str:
     if node not in state.nodes:
         return f"node {node} is not a member of the cluster"
     return unreachable_reason(state, node)
+
+
+def needs_recovery(state: ClusterState, uuid: str) -> bool:
+    """Return whether a VM exists, and its own disks are lost, damaged or unreachable."""
+    if (vm := state.vms.get(uuid)) is None or vm.deleting:
+        return False
+    points = recorded_points(state, vm, state.clock_ms)
+    return not any(point.kind is PointKind.DISKS and point.is_usable for point in points)
