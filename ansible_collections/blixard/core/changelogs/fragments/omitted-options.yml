@@ -13,8 +13,9 @@ bugfixes:
   - blixard_bmc, blixard_image, blixard_notification_target - ignore the final line break of a password or a header.
   - blixard_vm, blixard_vms - an omitted suboption of ``protect`` keeps its value, and ``placement`` warns about the
     rules that it removes by omitting them.
-  - blixard_token - a replacement keeps the lifetime of the old token unless ``ttl`` is set. It used to never expire.
   - blixard_token - check mode refuses a delegated token whose role cannot be delegated.
   - blixard_vm_info - ``spec.user_data`` is null for a VM with user data. As an option, the former empty string
     erased the user data.
   - blixard_backup_schedule - ``drill`` accepts the value that blixard_backup_info returns.
+security_fixes:
+  - blixard_token - a replacement keeps the lifetime of the old token unless ``ttl`` is set. It used to never expire.
