@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from blixard.backups.manifest import LIST_SPAN_BYTES, StoredContent
 from blixard.cli.vm.live_copy import cancel_copy
 from blixard.client.aio import AsyncClient
 from blixard.hypervisor.disks.staging import find_stale
@@ -20,6 +21,7 @@ from blixard.model.pool import PoolSpec
 from blixard.model.vm import DesiredState, DiskSpec, SnapshotState, VmState, WaitCondition
 from blixard.model.volume import VolumeState
 from blixard.reconcile.live_copy import session
+from blixard.services.backup import live_source
 from blixard.services.staging.restore_staging import remove_leftovers
 from blixard.state.vm.lost_disks import lost_disks
 from tests.backups.test_lost_disks import problems, reinstall
@@ -100,6 +102,26 @@ async def test_guest_reads_the_backup_and_keeps_its_writes_across_a_restart(
     assert disk_files(other.root) == set(paths(other))
     assert other.state.images_sorted()[0].sources
     await other.until(lambda: other.state.volumes["data"].report.state is VolumeState.READY)
+
+
+@pytest.mark.parametrize(("gibibytes", "seconds"), [(0, 0), (5, 8), (1024, 30)])
+def test_head_start_grows_with_the_written_data(gibibytes: int, seconds: int) -> None:
+    lists = dict.fromkeys(range((gibibytes << 30) // LIST_SPAN_BYTES), "0" * 64)
+    assert live_source.head_start_seconds([StoredContent(2 << 40, lists)] * 2) == seconds
+
+
+async def test_reads_and_a_cancellation_do_not_wait_for_the_head_start(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    head_start = Mock(return_value=3600)
+    monkeypatch.setattr(live_source, "head_start_seconds", head_start)
+    await back_up(node)
+    await restore(node, live=True, new_name="copy")
+    await until(lambda: head_start.called, "the head start has begun")
+    assert await read_export(node, "copy", 1, HEAD) == heads(node)[1]
+    assert not list(node.root.rglob("*.copy"))
+    await cancel(node, "copy")
+    await node.wait("copy", WaitCondition.ABSENT)
 
 
 async def test_guest_waits_for_a_store_that_is_away(node: InProcessNode) -> None:

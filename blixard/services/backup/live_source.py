@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -32,6 +32,16 @@ from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.live_copy.source import CopyJob
 from blixard.services.backup.restore_files import write_runs
 from blixard.services.base.node_context import NodeContext
+
+HEAD_START_SECONDS_PER_GIB = 0.8
+"""A tenth of the time that the copy takes at 1 Gbit/s."""
+HEAD_START_SECONDS_MAX = 30.0
+
+
+def head_start_seconds(contents: Iterable[StoredContent]) -> float:
+    """Return how long the guest may boot before the copy competes for the CPUs and the link."""
+    gibibytes = sum(len(content.lists) for content in contents) * LIST_SPAN_BYTES / (1 << 30)
+    return min(gibibytes * HEAD_START_SECONDS_PER_GIB, HEAD_START_SECONDS_MAX)
 
 
 def source_parameters(backup: VmBackup) -> dict[str, str]:
@@ -66,6 +76,7 @@ class BackupSource:
         self._guest: _GuestJob | None = None
         self._opening, self._stack, self._is_closed = asyncio.Lock(), AsyncExitStack(), False
         self._done_bytes = self._disk_bytes = self._image_bytes = 0
+        self._is_first_attempt = True
 
     async def read(self, disk: int, offset: int, length: int) -> bytes:
         guest = await self._guest_job()
@@ -86,6 +97,10 @@ class BackupSource:
                 body, reader = await handle.run(self._body_in), await handle.run(open_reader)
                 volumes = body.volumes[: len(self._copy.volumes)]
                 contents = [body.root, *(volume.content for volume in volumes)]
+                if self._is_first_attempt:
+                    self._is_first_attempt = False
+                    # No event marks the end of a boot, because a guest need not have an agent.
+                    await asyncio.sleep(head_start_seconds(contents))
                 self._disk_bytes = self._disk_bytes or await handle.run(
                     lambda _: sum(map(reader.data_bytes, contents))
                 )
