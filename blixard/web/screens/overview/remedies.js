@@ -9,7 +9,7 @@ import { snapshot } from "../../store/cluster.js";
 /** A quoted command. The capturing group makes `split` return the commands at the odd positions. */
 export const COMMAND = /(?<!\w)'([^']+)'(?!\w)/;
 const READ_ONLY =
-  /^(?:(?!update |set )[a-z-]+ )*(?:show|list|status|doctor|top|stores|recovery-points|console|support)(?: |$)/;
+  /^(?:(?!update |set )[a-z-]+ )*(?:show|list|status|doctor|top|stores|recovery-points|console|support)(?: |$)| --dry-run$/;
 /** A placeholder such as NAME is in upper case, and therefore gets no button. */
 const NAME = "([a-z0-9][\\w.-]*)";
 
