@@ -69,10 +69,10 @@ def test_pages_report_a_lost_node_and_catch_up(browser: Browser, held: WebCluste
         expect(banner.get_by_role("link")).to_have_text(["n1", "n2"])
         expect(stale.locator("tr[data-vm=app]")).to_contain_text("Running")
         assert_accessible(stale)
-        expect(live.get_by_text("Host n3 is unreachable")).to_be_visible()
+        expect(live.get_by_text("Node n3 has been unreachable")).to_be_visible()
 
         held.client.rename_vm("app", "renamed")
         held.start("n3")
         expect(banner).to_have_count(0)
         expect(stale.locator("tr[data-vm] .vm-name a")).to_have_text(["db", "renamed"])
-        expect(live.get_by_text("Host n3 is unreachable")).to_have_count(0)
+        expect(live.get_by_text("Node n3 has been unreachable")).to_have_count(0)

@@ -86,7 +86,8 @@ class Guest:
     async def move(self, disk: str, kind: str) -> None:
         """Move a disk, and do what the node does after a successful move."""
         source, target = self.path(disk), self.path_in(kind, disk)
-        overlay = replace(self.domain.overlay, path=target) if disk == ROOT else None
+        root = replace(self.domain.overlay, path=target, must_exist=False)
+        overlay = root if disk == ROOT else None
         move = DiskMove(uuid=self.uuid, source=source, target=target, overlay=overlay)
         assert await self.backend.move_disk(move, keep_going)
         if overlay is None:
