@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from playwright.sync_api import Locator, Page, expect
 
 
@@ -11,9 +13,12 @@ def press(page: Page, name: str) -> None:
 
 
 def choose(page: Page, menu: str, item: str) -> None:
-    """Open the menu with exactly this name, and select an item."""
+    """Open the menu with exactly this name, and select the item that contains a text.
+
+    The case matters, so that "Restore" does not match "Run a restore drill".
+    """
     page.get_by_role("button", name=menu, exact=True).click()
-    page.get_by_role("menuitem", name=item).click()
+    page.get_by_role("menuitem", name=re.compile(re.escape(item))).click()
 
 
 def change(page: Page, kind: str) -> Locator:
