@@ -117,6 +117,8 @@ async def test_a_slow_a_hung_and_a_full_ceph_are_problems(
     empty: InProcessNode, ceph: Ceph, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.hypervisor.storage.rbd_health.STATUS_SECONDS", 1.0)
+    # The slow OSD delays its requests one after another, so a burst of reads would time out.
+    monkeypatch.setattr("blixard.hypervisor.ceph.probe._READS_MAX", 1)
     small = ceph.add_rbd_pool("small")
     await put(empty, rbd_pool_spec(small), small.key)
 
