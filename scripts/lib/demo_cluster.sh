@@ -69,7 +69,10 @@ install_tools() {
 }
 
 bring_up_lab() {
-    "${DEMO_LAB[@]}" up --hosts $#
+    # The QEMU of Debian 12 can crash an emulated guest in a live migration.
+    local release=(--release trixie)
+    if [ -f .lab/demo/releases ]; then release=(); fi # existing hosts cannot change their release
+    "${DEMO_LAB[@]}" up --hosts $# "${release[@]}"
     summarise "$*"
 }
 

@@ -114,6 +114,11 @@ async def main() -> None:
             print(await run(client, vm, nodes))
         except* BlixardError as group:
             sys.exit(f"error: {group.exceptions[0]}")
+        except* TimeoutError:
+            sys.exit(
+                f"error: the guest has stopped counting: see 'scripts/lab --name demo ssh "
+                f"{nodes[0]} blixard console --log {vm}'"
+            )
 
 
 if __name__ == "__main__":

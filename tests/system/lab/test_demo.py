@@ -39,6 +39,7 @@ def test_demo_survives_the_leaders_death_and_migrates_a_guest() -> None:
     lab = Lab("demo")
     try:
         output = demo("--hosts", "3")
+        assert lab.run_on("node1", "cat /etc/debian_version").startswith("13.")
         assert "powered off the leader, node1" in output
         assert "changed=2 failed=0" in output
         parts = [line.split()[2:4] for line in lab.status().values()]
