@@ -16,7 +16,7 @@ def offsite_copies(cluster: WebCluster, directory: Path) -> Rounds:
         steps = [("Actions for offsite", item)]
         return Case(f"offsite.{kind}", "/backups/offsite", steps, fields, {"offsite": expected})
 
-    with s3_server("radosgw") as endpoint:
+    with s3_server("seaweedfs") as endpoint:
         Bucket(endpoint).write_file(directory / "offsite.toml")
         for store in ("nas", "offsite"):
             cluster.client.init_vm_backup_store(store)
