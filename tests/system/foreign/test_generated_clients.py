@@ -41,6 +41,7 @@ def test_example_prints_the_expected_output(
         '-O "$BLIXARD_ENDPOINT/openapi.json"',
         **signed_in,
     )
-    commands = re.findall(r"^(?://)?\s+\$ (.+)$", program.read_text(), re.MULTILINE)
+    text = program.read_text().replace("\\\n", "")
+    commands = re.findall(r"^(?://)?\s+\$ (.+)$", text, re.MULTILINE)
     printed = [run(command, **signed_in, DISK=str(tmp_path / "disk.qcow2")) for command in commands]
     assert printed[-1] == PRINTED
