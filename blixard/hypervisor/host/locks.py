@@ -16,6 +16,8 @@ from threading import Thread
 
 from blixard.hypervisor.host import lock_process
 
+QEMU_READ_LOCK = 100
+"""The byte of an image that QEMU locks while it uses the image, even if only for reading."""
 QEMU_WRITE_LOCK = 101
 """The byte of an image that QEMU locks while it may write to the image (block/file-posix.c)."""
 UNSUPPORTED_ERRORS = frozenset({errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})

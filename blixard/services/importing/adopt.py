@@ -17,7 +17,6 @@ from blixard.aiokit.blocking import in_thread
 from blixard.foreign_vms import conversion
 from blixard.foreign_vms.machine import Machine
 from blixard.hypervisor.contract.adoption import require_discardable
-from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.host import nvram_tpm
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
@@ -58,7 +57,7 @@ async def discard_foreign_domain(
         volume = require_discardable(
             await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx)), request.domain
         )
-        await in_thread(partial(remove_volume, Path(volume.disk_path)))
+        await in_thread(partial(orphans.discard_volume, Path(volume.disk_path)))
     else:
         await ctx.node_ctx.hypervisor().discard_foreign(
             request.domain, orphans.orphan_predicate(ctx.node_ctx)

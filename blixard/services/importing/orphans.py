@@ -12,8 +12,11 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.adoption import OrphanPredicate
 from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.disks.volume_files import remove_volume
+from blixard.hypervisor.host import locks
+from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import VmFiles
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.services.base.node_context import NodeContext
 from blixard.state.pools.orphans import is_misplaced
@@ -47,6 +50,19 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
         for file in files
         if file.stem not in recorded
     )
+
+
+def discard_volume(path: Path) -> None:
+    """Remove an orphaned volume, unless a guest or a restore has the file open. Blocking."""
+    with file_errors(f"checking whether {path} is in use"):
+        is_open = locks.is_locked([path], locks.QEMU_READ_LOCK)
+    if is_open:
+        message = (
+            f"{path} is in use by a guest or a restore, and may be the newest copy of a volume: "
+            "see docs/operations/lost-disks.md, section A volume under another UUID"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
+    remove_volume(path)
 
 
 def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:

@@ -10,6 +10,8 @@ from uuid import uuid4
 
 import pytest
 
+from blixard.hypervisor.disks.qemu_nbd import serve_disk
+from blixard.hypervisor.disks.volume_files import create_volume
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
@@ -149,6 +151,19 @@ async def test_leftovers_of_an_unknown_vm_can_be_adopted_or_discarded(node: InPr
     assert not directory.exists() and not Path(listed[-1].disk_path).exists()
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
     assert [item.name for item in listed] == ["old2"]
+
+
+@pytest.mark.parametrize("options", [[], ["--read-only"]])
+async def test_open_volume_is_not_discarded(node: InProcessNode, options: list[str]) -> None:
+    path = node.root / "volumes" / f"{uuid4()}.qcow2"
+    await create_volume(path, 2**20)
+    request = r.DiscardForeignDomainRequest(domain=f"volume-{path.stem}")
+    async with serve_disk(path, ("",), *options):
+        with pytest.raises(BlixardError, match="is in use by a guest"):
+            await node.call(DISCARD, request)
+    assert path.exists()
+    await node.call(DISCARD, request)
+    assert not path.exists()
 
 
 async def test_only_leftovers_can_be_discarded(node: InProcessNode, foreign: Path) -> None:
