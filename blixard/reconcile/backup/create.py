@@ -48,7 +48,7 @@ from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
-from blixard.state.vm.lost_disks import require_no_loss
+from blixard.state.vm.lost_disks import require_no_loss, require_recorded_volumes
 from blixard.state.vm.streaming import streaming_blocker
 
 _log = structlog.get_logger(__name__)
@@ -353,6 +353,7 @@ class _BackupJob:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
         volume_readers = {volume_uuid(path): reader for path, reader in export.volumes.items()}
+        require_recorded_volumes(state, vm, volume_readers.keys())
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in volume_readers}
         readers = {_ROOT_DISK: export.root} | {uuid: volume_readers[uuid] for uuid in volumes}

@@ -31,7 +31,11 @@ def lost_volumes(facts: Facts) -> Iterator[Problem]:
             f"data is not needed, run 'blixard volume delete {name}'"
         )
         if vm is not None:
-            remedy = f"if VM {vm.name} is running, copy the data out of the guest before it stops"
+            remedy = (
+                f"if VM {vm.name} is running, copy the data out of the guest before it stops. "
+                "After a state restore, the file may exist under another UUID: see "
+                "docs/operations/lost-disks.md"
+            )
         yield Problem(
             kind=ProblemKind.VOLUME_LOST,
             subject=f"volume/{name}",

@@ -6,6 +6,8 @@ everything that protects the other copies of a damaged disk also applies to a lo
 
 from __future__ import annotations
 
+from collections.abc import Set
+
 from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
@@ -100,6 +102,24 @@ def require_no_loss(vm: VmRecord, action: str) -> None:
             "'blixard status' shows the remedy"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
+
+
+def require_recorded_volumes(state: ClusterState, vm: VmRecord, open_uuids: Set[str]) -> None:
+    """Refuse a backup that would omit a lost volume, and in time displace the complete backups.
+
+    After a state restore, a running guest can have a volume open under a UUID without a record.
+    """
+    for disk in vm.spec.disks:
+        volume = state.volumes[disk.volume]
+        if volume.uuid in open_uuids:
+            continue
+        if volume.report.lost or open_uuids - {known.uuid for known in state.volumes.values()}:
+            message = (
+                f"VM {vm.name} cannot be backed up, because its guest does not use the recorded "
+                f"file of volume {volume.name}: see docs/operations/lost-disks.md, section A "
+                "volume under another UUID"
+            )
+            raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
 
 
 def replace_lost_disk(

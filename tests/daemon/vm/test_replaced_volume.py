@@ -1,0 +1,47 @@
+"""A restored cluster state names a volume's file that a later VM restore has replaced."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import Daemons
+from tests.daemon.vm.test_strays import problem
+from tests.support.clusters.site import Site, run_cli
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def test_backups_fail_until_the_file_is_renamed(daemons: Daemons, tmp_path: Path) -> None:
+    site = Site(daemons, tmp_path)
+    host = site.host("n1")
+    run_cli(host, "vm backup init nas")
+    disks = "--disk 8MiB --volume data,size=4MiB"
+    run_cli(host, f"vm create db {disks} --boot-order network --no-start")
+    run_cli(host, "vm backup create db")
+    run_cli(host, "vm start db")
+    site.save(host)
+    recorded_file = site.disk(host, "volume/data")
+    run_cli(host, "vm stop db")
+    run_cli(host, "vm backup restore db --replace --start --yes")
+    newest, new_file = site.write(host, "volume/data", "newest"), site.disk(host, "volume/data")
+    run_cli(host, "vm backup create db")
+
+    host.kill()
+    shutil.rmtree(host.data_dir / "raft")
+    assert site.run_restore(host).returncode == 0
+    host.start()
+    wait_until(lambda: problem(host, "volume_lost", "volume/data"), "the loss is reported")
+    run_cli(host, "cluster recovery resume")
+    assert "under another UUID" in run_cli(host, "vm backup create db", fails=True)
+
+    assert f"volume-{new_file.stem}" in run_cli(host, "vm adopt --list")
+    assert str(recorded_file) in run_cli(host, "vm stop db", fails=True)
+    new_file.rename(recorded_file)
+    run_cli(host, "vm start db")
+    run_cli(host, "vm backup create db")
+    run_cli(host, "vm backup restore-disk db --disk data --to copy")
+    assert site.read(host, "volume/copy") == newest
