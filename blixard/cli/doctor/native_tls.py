@@ -75,7 +75,7 @@ def check_native_tls(facts: Facts) -> Iterator[Finding]:
             check=_CHECK,
             level=Level.WARN,
             message=f"live migrations cannot use native TLS, and use the tunnel: {found.problem}",
-            remedy="set up the host as in docs/getting-started/install.md, section By hand",
+            remedy="set up the host as in docs/getting-started/install.md, section Native TLS",
         )
     else:
         message = f"libvirt is set up for native TLS, on TCP ports {found.ports}"
