@@ -153,9 +153,9 @@ export const BACKUP_MAPPINGS = {
 
   "VmService/RestoreVm": restore,
 
-  "VmService/CancelLiveCopy": ({ name }) => ({
+  "VmService/CancelLiveCopy": ({ name, discard_writes }) => ({
     task: task("Cancel the copy of", name, "vm_live_copy", { name, state: "cancelled" }),
-    commands: [command("vm cancel-copy", [name], { yes: true })],
+    commands: [command("vm cancel-copy", [name], { yes: discard_writes })],
   }),
 
   "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant, pool }) => {
