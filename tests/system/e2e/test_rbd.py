@@ -34,6 +34,8 @@ ROOT, VOLUME = "vda", "vdc"
 SECONDS = 120
 MIB, TIB = 1 << 20, 1 << 40
 LITTLE_DATA_BYTES = 64 * MIB
+TABLE_BYTES = 64 * MIB
+"""The qcow2 tables in which a live move marks 256 GiB as zeros: 16 bytes per cluster."""
 
 
 class Site:
@@ -78,7 +80,7 @@ class Site:
             # Fail early, because a copy that is not sparse would fill this machine's disk.
             for file in self._data_dir.glob("vms/*/root.qcow2*"):
                 with suppress(FileNotFoundError):
-                    assert file.stat().st_blocks * 512 < LITTLE_DATA_BYTES
+                    assert file.stat().st_blocks * 512 < LITTLE_DATA_BYTES + TABLE_BYTES
             return self.client.vm(name).status.pool == pool
 
         wait_until(has_moved, "the disk has moved", SECONDS)
