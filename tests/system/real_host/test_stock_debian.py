@@ -92,7 +92,8 @@ def test_after_a_reboot_the_node_and_its_vm_use_kvm(
     assert [node.accelerator for node in client.nodes().nodes] == ["kvm"]
     assert_confined_on_kvm(host, vm)
     previous_boot = host.run("journalctl --quiet --boot -1 --output cat")
-    assert f"Starting shutdown on guest: {vm}" in previous_boot
+    assert "the host is shutting down" in previous_boot
+    assert "powering off a guest that has not shut down" not in previous_boot
     assert "Stopping machine-qemu" not in previous_boot, "systemd had to kill the guest"
     assert "bbr" in host.run("sysctl -n net.ipv4.tcp_allowed_congestion_control").split()
     assert denials(host) == []
