@@ -437,6 +437,243 @@ releases:
       name: blixard_offsite_copy
       namespace: ''
     release_date: '2026-12-31'
+  0.17.0:
+    changes:
+      bugfixes:
+      - backup playbook - fail if ``backup_labels`` matches no VM.
+      - blixard_backup - fail in check mode if a restore would replace a running VM
+        that has deletion protection.
+      - blixard_backup_drill - drill a backup again if it has not passed the task's
+        checks.
+      - blixard_backup_schedule - ``drill`` accepts the value that blixard_backup_info
+        returns.
+      - blixard_backup_schedule, blixard_offsite_copy - ``keep`` no longer removes
+        the rules that it omits. Set a rule to 0 to remove it.
+      - blixard_backup_schedule, blixard_offsite_copy - keep the retention rules if
+        no rule in ``keep`` has a value.
+      - blixard_bmc, blixard_image, blixard_notification_target - ignore the final
+        line break of a password or a header.
+      - blixard_deleted_vm - fail ``state=undeleted`` if a new VM has the name of
+        a purged VM.
+      - blixard_image - the example no longer combines a fixed version with a URL
+        whose file changes.
+      - blixard_notification_target - refuse a header without a value, and accept
+        recipients that are separated by commas and spaces.
+      - blixard_offsite_copy - an empty ``node`` selects any node, as documented.
+      - blixard_offsite_copy - the result of a run includes the work of the run that
+        was in progress when the task began.
+      - blixard_token - check mode refuses a delegated token whose role cannot be
+        delegated.
+      - blixard_token - warn about an empty list of ``tenants``.
+      - blixard_vm - ignore ``clone_of`` with ``state=absent``, and warn about an
+        interface with an empty ``network``.
+      - blixard_vm, blixard_vms - an omitted suboption of ``protect`` keeps its value,
+        and ``placement`` warns about the rules that it removes by omitting them.
+      - blixard_vm, blixard_vms - clones follow ``placement``, and spread like new
+        VMs on shared pools.
+      - blixard_vm_info - ``spec.user_data`` is null for a VM with user data. As an
+        option, the former empty string erased the user data.
+      - blixard_vm_migrate, blixard_node, blixard_cluster, blixard_operation_wait,
+        blixard_operation_info - ``wait_timeout`` can exceed a day, and defaults to
+        a week instead of an hour, which was too short for large guests.
+      - blixard_vms - limit ``purge`` to the tenants that the task names, and name
+        the deleted and the spared VMs.
+      - modules - fail a deletion if an option that limits it, such as ``tenant``
+        or ``uuid``, has no value.
+      - modules - warn if an empty ``endpoint`` or ``token`` falls back to the environment,
+        and fail such a deletion.
+      - restore playbook - try a restore in place in check mode before stopping the
+        VM.
+      - roles - ask the daemon for the node's name, so that upper-case and changed
+        host names work.
+      - roles - call the daemon of the inventory host, whatever the controller's ``BLIXARD_ENDPOINT``
+        is.
+      - rolling_migration role - ``blixard_drain_timeout`` and ``blixard_return_timeout``
+        default to ``0``, which means no deadline. The deadline of one hour cancelled
+        the migrations of large guests.
+      - rolling_migration role - detect a new kernel whose version has another Debian
+        suffix.
+      - verify role - ``blixard_verify_timeout`` also applies to writing and reading
+        the test data in a guest.
+      - verify role - a refused request gets the remedy of its cause, and each kind
+        of network has its own remedy.
+      - verify role - the fencing test fails if the watchdog resets the host later
+        than a failover allows for.
+      - verify role - the table states a finding of several nodes once, and the hosts
+        keep the report for support archives.
+      - verify role - work with ``ansible_python_interpreter=auto_silent``.
+      minor_changes:
+      - Add the playbook ``blixard.core.recover_site``, which rebuilds a lost cluster
+        and brings its VMs back, or rehearses that.
+      - Add the playbook and role ``blixard.core.host_network``, which configure the
+        bridges, bonds and VLANs in ``blixard_host_network``. A host rolls back a
+        change that is not confirmed.
+      - blixard_backup - a restore without ``backup`` uses the newest good backup,
+        and returns the reason as ``selection``.
+      - blixard_backup - add ``data_lost``, which is needed to delete the best reachable
+        copy of an existing VM.
+      - blixard_backup - add ``keep_volumes``, and restore a lost volume in place
+        with ``state=disk_restored``.
+      - blixard_backup - add ``live``, which starts the restored VM while its disks
+        are copied.
+      - blixard_backup - add ``release``, which deletes a backup under object lock
+        once the current lock has ended.
+      - blixard_backup_info - a bad backup has the key ``verdict``, and ``default_backup``
+        is the newest good backup.
+      - blixard_bmc, blixard_notification_target, blixard_backup_schedule - warn if
+        an omitted option resets a setting.
+      - blixard_ha - ``end_wait`` stops waiting for hosts that are missing since their
+        shutdown or an outage of the cluster.
+      - blixard_ha_info - returns ``wait_seconds`` for each VM, and ``is_awaited``
+        for each node.
+      - blixard_image - the option ``catalog`` pulls or refreshes an image of the
+        catalogue.
+      - blixard_image_info - the option ``catalog`` also returns the entries of the
+        catalogue.
+      - blixard_member, cluster role - name the VMs that lose high availability with
+        a voter.
+      - blixard_network - ``gateway``, ``gateway_allow`` and ``gateway_deny`` give
+        a VXLAN network outbound access.
+      - blixard_notification_target - add ``format`` and ``routing_key`` for Slack,
+        Discord, Teams, ntfy, Gotify and PagerDuty.
+      - blixard_notification_target - add ``public_headers`` for headers that Ansible
+        should not hide.
+      - blixard_old_disk, blixard_vm, blixard_vms - add ``data_lost``, without which
+        an old disk or a replica is not deleted while it is the best reachable copy
+        of its VM.
+      - blixard_operation_info - add ``with_offsite``, which also lists the runs of
+        off-site copies.
+      - blixard_pool - add the options ``ceph_data_pool``, ``ceph_namespace`` and
+        ``ceph_secure``.
+      - blixard_security_group - accept rules as ``blixard_security_group_info`` returns
+        them.
+      - blixard_security_group - add ``purge_*`` and ``remove_*`` options for rules
+        and allowed addresses.
+      - blixard_vm, blixard_vms - ``wait_for`` accepts ``copied``.
+      - blixard_vm, blixard_vms - a new VM's missing image, such as ``debian:13``,
+        is pulled from the image catalogue.
+      - blixard_vm, blixard_vms - accept ``disks`` and ``protect`` as ``blixard_vm_info``
+        returns them.
+      - blixard_vm, blixard_vms - add ``devices``, which gives a VM PCI or USB devices
+        of its host.
+      - blixard_vm, blixard_vms - add ``purge_labels`` and ``remove_labels``.
+      - blixard_vm, blixard_vms, blixard_backup_schedule - warn if a change leaves
+        a VM without a backup schedule.
+      - blixard_vm_adopt - add the options ``live`` and ``pool``.
+      - blixard_vm_info - return ``status.live_copy``.
+      - blixard_vm_info - return ``status.root_disk_lost`` and ``status.lost_volumes``.
+      - blixard_vm_info - return each VM's last backup in ``status.backup``, and the
+        list ``without_backup_schedule``.
+      - blixard_vm_recover - add ``old_disk``, which returns a VM to the disks that
+        it left in a failover.
+      - blixard_vm_retention - warn about a retention of less than an hour.
+      - bootstrap playbook - create ``blixard_networks`` and ``blixard_pools``, and
+        initialize ``blixard_backup_stores``.
+      - brief callback - print a ``msg`` that is a list of strings as plain lines.
+      - live_import - new playbook and role that start a VM of a libvirt or Proxmox
+        host while its disks are copied.
+      - node role - add ``blixard_iommu`` and ``blixard_virtual_functions``, which
+        prepare a host for PCI passthrough.
+      - node role - add ``blixard_ntp_servers``, ``blixard_nfs_mounts`` and ``blixard_admins``.
+      - node role - allow DNS over TCP and forwarding for the gateways of VXLAN networks
+        in nftables, firewalld and ufw.
+      - node role - set up time synchronization on hosts that have none. ``blixard_time_sync=false``
+        turns this off.
+      - recover_site - with ``blixard_recover_live``, the VMs start while their disks
+        are restored.
+      - restore playbook - name the VM that ``restore_replace`` overwrites.
+      - restore_etcd playbook - backups and cleanup are paused after the restore.
+        Resume them with ``blixard_restore_pause``.
+      - rolling_migration role - drain a host whose guests run in an outdated QEMU
+        (``blixard_migrate_outdated``).
+      - rolling_migration role - print the plan and the report as lists of lines.
+        Check mode saves the plan as the artifact ``blixard_rolling_plan``.
+      - rolling_migration role - upgrade the hosts from Debian 12 to 13 with ``blixard_debian_release``.
+      - shutdown playbook - new. It stops all guests in reverse start order within
+        a time budget, and powers the hosts off.
+      release_summary: Site recovery, live restore and import, host networking, gateways,
+        an image catalogue, and PCI and USB devices.
+      security_fixes:
+      - blixard_token - a replacement keeps the lifetime of the old token unless ``ttl``
+        is set. It used to never expire.
+    fragments:
+    - 0.17.0.yml
+    - awx-jobs.yml
+    - backup-coverage.yml
+    - ceph-options.yml
+    - device-hosts.yml
+    - devices.yml
+    - host-network.yml
+    - host-setup.yml
+    - image-catalog.yml
+    - list-edits.yml
+    - live-import.yml
+    - live-restore.yml
+    - lock-release.yml
+    - long-migrations.yml
+    - lost-disks.yml
+    - network-gateway.yml
+    - offsite-operations.yml
+    - old-disks.yml
+    - omitted-options.yml
+    - patching.yml
+    - power-cuts.yml
+    - recover-site.yml
+    - recovery-points.yml
+    - verify-remedies.yml
+    - verify-watchdog-delay.yml
+    - webhook-formats.yml
+    modules:
+    - description: Manage a class of PCI or USB devices in a Blixard cluster
+      name: blixard_device_class
+      namespace: ''
+    - description: List the host devices and device classes of a Blixard cluster
+      name: blixard_device_info
+      namespace: ''
+    - description: Adopt a disk without a record in a shared Blixard pool
+      name: blixard_orphaned_disk
+      namespace: ''
+    - description: List the disks without a record in a shared Blixard pool
+      name: blixard_orphaned_disk_info
+      namespace: ''
+    - description: List the recovery points of a Blixard VM
+      name: blixard_recovery_point_info
+      namespace: ''
+    - description: Resume backups and cleanup after a restore of a Blixard cluster's
+        state
+      name: blixard_restore_pause
+      namespace: ''
+    - description: Wait for or cancel the live restore or live import of a Blixard
+        VM
+      name: blixard_vm_live_copy
+      namespace: ''
+    - description: Replace a lost disk of a Blixard VM with a blank disk
+      name: blixard_vm_recreate_disk
+      namespace: ''
+    objects:
+      role:
+      - description: Configure a host's bridges, bonds and VLANs
+        name: host_network
+        namespace: null
+      - description: Move a VM from a libvirt or Proxmox host, with the downtime of
+          one reboot
+        name: live_import
+        namespace: null
+      - description: Rebuild a lost cluster from backups, and bring its VMs back
+        name: recover_site
+        namespace: null
+    plugins:
+      filter:
+      - description: Make tasks call the daemon of their own host
+        name: host_environment
+        namespace: null
+      - description: Plan a change of a host's network
+        name: host_network_plan
+        namespace: null
+      - description: Validate NFS mounts and add safe options
+        name: nfs_mounts
+        namespace: null
+    release_date: '2027-01-01'
   0.2.0:
     changes:
       minor_changes:

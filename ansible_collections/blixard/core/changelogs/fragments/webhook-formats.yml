@@ -1,4 +1,0 @@
----
-minor_changes:
-  - blixard_notification_target - add ``format`` and ``routing_key`` for Slack, Discord, Teams, ntfy, Gotify and
-    PagerDuty.
