@@ -92,7 +92,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 21
+FEATURE_LEVEL = 22
 """The newest feature level that this version supports. A level's rules never change."""
 
 
