@@ -37,6 +37,13 @@ class NicModel(StrEnum):
     RTL8139 = "rtl8139"
 
 
+class Video(StrEnum):
+    """The guest's video card."""
+
+    VGA = "vga"
+    NONE = "none"
+
+
 class GuestClock(StrEnum):
     """The time base of the guest's hardware clock."""
 

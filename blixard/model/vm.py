@@ -11,7 +11,7 @@ from blixard.model.base import Value
 from blixard.model.device import DeviceAssignment
 from blixard.model.forward import Forward
 from blixard.model.ha import HaMode, OnCrash, VmHa
-from blixard.model.hardware import TUNED_REVISION, DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import TUNED_REVISION, DiskBus, GuestClock, GuestOs, NicModel, Video
 from blixard.model.image import ImageStreaming
 from blixard.model.live_copy import LiveCopyStatus
 from blixard.model.pending_change import PendingChange
@@ -227,6 +227,7 @@ class VmSpec(Value, frozen=True):
     cpu_model: str = ""
     hardware_revision: int = 0
     devices: tuple[str, ...] = ()
+    video: Video = Video.VGA
 
     @property
     def allowed_loss_seconds(self) -> int:

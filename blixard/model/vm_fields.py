@@ -24,6 +24,7 @@ from blixard.model.hardware import (
     GuestClock,
     GuestOs,
     NicModel,
+    Video,
 )
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
@@ -40,6 +41,7 @@ from blixard.model.replicated.commands import (
     STREAMING_LEVEL,
     VOLUME_BUS_LEVEL,
 )
+from blixard.model.replicated.levels import VIDEO_LEVEL
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
@@ -395,8 +397,8 @@ FIELDS: tuple[Field, ...] = (
         name="graphics",
         type=FieldType.CHOICE,
         help=(
-            "Graphical display of the guest: none or vnc. The display is accessible only through "
-            "the cluster. A new VM without an image gets vnc by default."
+            "Remote display of the guest's screen: none or vnc. The display is accessible only "
+            "through the cluster. A new VM without an image gets vnc by default."
         ),
         example="vnc",
         change=Change.REBOOT,
@@ -1082,6 +1084,23 @@ FIELDS: tuple[Field, ...] = (
             "See M(blixard.core.blixard_device_class). Repeat a class for several devices. An "
             "empty list removes all devices."
         ),
+    ),
+    Field(
+        name="video",
+        type=FieldType.CHOICE,
+        help=(
+            "Video card of the guest: vga or none. Some guests, such as Debian 13's cloud image, "
+            "do not boot without a card. With none, a passed-through GPU is the only card."
+        ),
+        example="none",
+        change=Change.REBOOT,
+        default=Video.VGA,
+        since_level=VIDEO_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.18.0",
+        module_notes="O(graphics=vnc) requires a video card.",
+        label="Video card",
+        choice_labels={"vga": "VGA", "none": "None"},
     ),
 )
 

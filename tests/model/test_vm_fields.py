@@ -83,6 +83,7 @@ def test_rows_are_complete(row: Field) -> None:
         "autostart_order",
         "hardware_revision",
         "devices",
+        "video",
     }
     assert bool(row.unit) == is_amount
     if row.required:

@@ -6,7 +6,14 @@ import msgspec
 
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model.device import DeviceAssignment
-from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice, DiskBus, GuestClock, NicModel
+from blixard.model.hardware import (
+    DEFAULT_BOOT_ORDER,
+    BootDevice,
+    DiskBus,
+    GuestClock,
+    NicModel,
+    Video,
+)
 from blixard.model.platform import GuestCpu
 from blixard.model.vm import USER_NETWORK, Firmware, Graphics
 
@@ -141,6 +148,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     firmware: Firmware = Firmware.BIOS
     graphics: Graphics = Graphics.NONE
+    video: Video = Video.VGA
     max_vcpus: int = 0
     max_memory_mib: int = 0
     disks: tuple[Disk, ...] = ()

@@ -125,6 +125,8 @@ RBD_LEVEL = 20
 """Feature level that adds RBD pools, and fencing through Ceph's blocklist."""
 HARDWARE_REVISION_LEVEL = 20
 """Feature level from which a VM has a hardware revision."""
+VIDEO_LEVEL = 22
+"""Feature level from which the video card of a VM can be turned off."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 SECURITY_GROUPS_LEVEL = 18

@@ -67,6 +67,7 @@ def build_domain(
         revision=record.config_revision,
         firmware=spec.firmware,
         graphics=spec.graphics,
+        video=spec.video,
         max_vcpus=spec.max_vcpus,
         max_memory_mib=spec.max_memory_mib,
         disks=tuple(

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.hardware import BootDevice, DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import BootDevice, DiskBus, GuestClock, GuestOs, NicModel, Video
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, Graphics, VmSpec
 
@@ -38,6 +38,8 @@ def apply_preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
         values["firmware"] = Firmware.UEFI
     if "firmware" in given and spec.firmware is Firmware.BIOS:
         values.pop("secure_boot", None)
+    if "graphics" not in given and spec.video is Video.NONE:
+        values["graphics"] = Graphics.NONE
     return replace(spec, **values) if values else spec
 
 
@@ -49,6 +51,11 @@ def check_devices(spec: VmSpec) -> None:
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
         raise invalid(
             "spec.secure_boot", "requires UEFI: set firmware to uefi, or turn secure_boot off"
+        )
+    if spec.video is Video.NONE and spec.graphics is Graphics.VNC:
+        raise invalid(
+            "spec.video",
+            "the VNC display needs a video card: set video to vga, or graphics to none",
         )
     if BootDevice.NETWORK in spec.boot_order and not spec.nics:
         raise invalid(

@@ -82,6 +82,7 @@ WEB = {
     "smbios_serial": "0042",
     "cpu_model": "fake",
     "hardware_revision": 0,
+    "video": "none",
 }
 DRILL = {"every": "7d", "console_text": "login:", "command": ["id", "-u"], "boot_timeout": "10m"}
 WINDOWS = {

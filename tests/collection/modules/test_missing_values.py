@@ -57,7 +57,7 @@ HARMLESS = {
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
-    "boot_order cpu_model hardware_revision devices "
+    "boot_order cpu_model hardware_revision devices video "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 "

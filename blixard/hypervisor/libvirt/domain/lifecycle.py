@@ -52,6 +52,7 @@ from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
 from blixard.hypervisor.libvirt.xml.nics import USER, NicDefinition, dhcp_reservations, read_nics
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup, no_connections
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
+from blixard.hypervisor.libvirt.xml.video import add_missing_card
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -131,7 +132,7 @@ def start(
             update_mtus(connect, domain, networks)
         check_volumes(domain)
         if not (domain.isActive() or is_saved(domain)):
-            vhost.prepare_boot(connect, domain)
+            _upgrade_definition(connect, domain)
             prepare_variables(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
         tune_for_boot(connect, domain)
         if shared := list(filter(is_shared, _disk_paths(domain))):
@@ -315,6 +316,14 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
         )
     flags = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
     domain.openConsole(None, stream, flags)
+
+
+def _upgrade_definition(connect: Any, stopped: Any) -> None:
+    """Update a definition, which may be from an older version, in ways that need a cold start."""
+    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
+    root = from_xml(stopped.XMLDesc(flags))
+    if vhost.limit_features(root) | add_missing_card(root):
+        connect.defineXML(to_xml(root))
 
 
 def _update_saved(

@@ -1,14 +1,10 @@
-"""Keeps guests migratable between kernels whose vhost-net differs. Every function blocks."""
+"""Keeps guests migratable between kernels whose vhost-net differs. No I/O."""
 
 from __future__ import annotations
 
-from typing import Any
 from xml.etree.ElementTree import Element
 
-import libvirt
-
 from blixard.hypervisor.libvirt.xml.identity import add_qemu_option
-from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.vhost import QEMU_WITHOUT_RING_RESET
 
 _DEBIAN_12_MACHINE = "pc-q35-7.2"
@@ -25,11 +21,3 @@ def limit_features(definition: Element) -> bool:
         and definition.find(f"os/type[@machine='{_DEBIAN_12_MACHINE}']") is not None
         and add_qemu_option(definition, *QEMU_WITHOUT_RING_RESET)
     )
-
-
-def prepare_boot(connect: Any, stopped: Any) -> None:
-    """Apply `limit_features` to a persistent definition, which may be from an older version."""
-    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
-    root = from_xml(stopped.XMLDesc(flags))
-    if limit_features(root):
-        connect.defineXML(to_xml(root))

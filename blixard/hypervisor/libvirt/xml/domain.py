@@ -58,9 +58,10 @@ from blixard.hypervisor.libvirt.xml.nics import (
 from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
 from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
+from blixard.hypervisor.libvirt.xml.video import add_video
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
-from blixard.model.hardware import BootDevice, DiskBus, GuestClock
+from blixard.model.hardware import BootDevice, DiskBus, GuestClock, Video
 from blixard.model.host_cpu import RunningCpu
 
 MARK_PREFIX = "blixard"
@@ -181,6 +182,8 @@ def _mark(domain: Domain, owner: str, platform: int) -> Element:
         mark["platform"] = str(platform)
     if domain.secure_boot_2023:
         mark["certificates"] = "2023"
+    if domain.video is Video.NONE:
+        mark["video"] = "none"
     if domain.cpu_model:
         mark["cpu"] = domain.cpu_model
     mark |= write_addresses(dhcp_reservations(domain.nics))
@@ -364,6 +367,7 @@ def _add_support_devices(devices: Element, domain: Domain) -> None:
     agent = SubElement(devices, "channel", type="unix")
     SubElement(agent, "target", type="virtio", name=AGENT_CHANNEL)
     machine_xml.add_screen(devices, domain)
+    add_video(devices, domain)
     machine_xml.add_balloon(devices, domain)
     rng = SubElement(devices, "rng", model="virtio")
     _add_text(rng, "backend", "/dev/urandom", model="random")

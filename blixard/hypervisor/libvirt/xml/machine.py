@@ -87,17 +87,14 @@ def add_usb(devices: Element, domain: Domain) -> None:
 
 
 def add_screen(devices: Element, domain: Domain) -> None:
-    """Add a standard VGA card and a tablet, which every guest supports, or disable video.
+    """Add the VNC server, and a tablet for its pointer, if the domain has a display.
 
     The VNC server has no listening socket. Viewers connect through virDomainOpenGraphicsFD.
     """
-    headless = domain.graphics is Graphics.NONE
-    if not headless:
+    if domain.graphics is Graphics.VNC:
         SubElement(devices, "input", type="tablet", bus="usb")
         graphics = SubElement(devices, "graphics", type="vnc")
         SubElement(graphics, "listen", type="none")
-    video = SubElement(devices, "video")
-    SubElement(video, "model", type="none" if headless else "vga")
 
 
 def add_balloon(devices: Element, domain: Domain) -> None:

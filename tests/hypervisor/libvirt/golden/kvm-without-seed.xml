@@ -67,7 +67,8 @@
       <target type="virtio" name="org.qemu.guest_agent.0" />
     </channel>
     <video>
-      <model type="none" />
+      <model type="vga" />
+      <address type="pci" domain="0" bus="0" slot="0x18" function="0" />
     </video>
     <memballoon model="virtio" />
     <rng model="virtio">

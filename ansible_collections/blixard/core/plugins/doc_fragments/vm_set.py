@@ -493,8 +493,9 @@ options:
           - uefi
       graphics: &id043
         description:
-          - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
-            A new VM without an image gets vnc by default. Changes take effect at the next start.'
+          - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
+            the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
+            start.'
           - The default for a new VM is V(none).
           - With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port is opened
             on the node.
@@ -628,7 +629,19 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      quiesce_replicas: &id059
+      video: &id059
+        description:
+          - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
+            boot without a card. With none, a passed-through GPU is the only card. Changes take effect
+            at the next start.'
+          - The default for a new VM is V(vga).
+          - O(vms[].graphics=vnc) requires a video card.
+        type: str
+        choices:
+          - vga
+          - none
+        version_added: 0.18.0
+      quiesce_replicas: &id060
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -639,7 +652,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id060
+      quiesce_backups: &id061
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -649,7 +662,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id061
+      ha: &id062
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -663,7 +676,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id062
+      max_loss: &id063
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -672,7 +685,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id063
+      on_crash: &id064
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -682,7 +695,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id064
+      autostart: &id065
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -692,13 +705,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id065
+      autostart_order: &id066
         description:
           - Start order after hosts boot. VMs with a lower number start first, also on other hosts, and
             VMs with the same number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id066
+      autostart_delay: &id067
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -763,12 +776,13 @@ options:
       boot_order: *id056
       hardware_revision: *id057
       devices: *id058
-      quiesce_replicas: *id059
-      quiesce_backups: *id060
-      ha: *id061
-      max_loss: *id062
-      on_crash: *id063
-      autostart: *id064
-      autostart_order: *id065
-      autostart_delay: *id066
+      video: *id059
+      quiesce_replicas: *id060
+      quiesce_backups: *id061
+      ha: *id062
+      max_loss: *id063
+      on_crash: *id064
+      autostart: *id065
+      autostart_order: *id066
+      autostart_delay: *id067
 """

@@ -182,8 +182,8 @@ options:
     version_added: 0.2.0
   graphics:
     description:
-      - 'Graphical display of the guest: none or vnc. The display is accessible only through the cluster.
-        A new VM without an image gets vnc by default. Changes take effect at the next start.'
+      - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through the
+        cluster. A new VM without an image gets vnc by default. Changes take effect at the next start.'
       - The default for a new VM is V(none).
       - With V(vnc), C(blixard vm display) connects a VNC viewer to the display, and no port is opened
         on the node.
@@ -325,6 +325,18 @@ options:
     type: list
     elements: str
     version_added: 0.17.0
+  video:
+    description:
+      - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not boot
+        without a card. With none, a passed-through GPU is the only card. Changes take effect at the next
+        start.'
+      - The default for a new VM is V(vga).
+      - O(graphics=vnc) requires a video card.
+    type: str
+    choices:
+      - vga
+      - none
+    version_added: 0.18.0
   quiesce_replicas:
     description:
       - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if the

@@ -57,6 +57,7 @@ SPEC_FIELDS = {
     'cpu_model': 'cpu_model',
     'hardware_revision': 'hardware_revision',
     'devices': 'devices',
+    'video': 'video',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
