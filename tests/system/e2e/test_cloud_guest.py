@@ -22,6 +22,10 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
 SECONDS = 1200
 PASSWORD = "grüne 'Äpfel' $1: #"
 VARIABLE = "/sys/firmware/efi/efivars/Kept-7f3b1c52-0a4e-4d1b-9c55-2f1e6b8a9d30"
+USER_DATA = """#cloud-config
+packages: [tree, qemu-guest-agent]
+runcmd: [systemctl start qemu-guest-agent]
+"""
 
 # The guest writes a counter to the root disk and then to the volume, and never syncs.
 COUNTING = f"""
@@ -80,20 +84,20 @@ def new_key(file: Path, kind: str) -> Path:
 
 @pytest.fixture(scope="module")
 def user() -> Iterator[User]:
-    """A user who has created desk1, with the hardware of a Windows guest, on a private libvirtd."""
+    """A user who has created desk1, with UEFI and SATA disks, on a private libvirtd."""
     image = ROOT / ".cache" / "guest" / "cloud-debian.qcow2"
     subprocess.run([ROOT / "scripts" / "cloud-image", image], check=True, stdin=subprocess.DEVNULL)
     with namespaced_daemon() as node, Client(endpoint=node.endpoint) as client:
         user, home = User(node, client), node.root
-        user.run("image", "import", image, "--name", "debian", "--version", "12")
+        user.run("image", "import", image, "--name", "debian", "--version", "13")
         first, second = new_key(home / "first", "ed25519"), new_key(home / "second", "ecdsa")
-        (home / "own.yaml").write_text("#cloud-config\npackages: [tree]\n")
+        (home / "own.yaml").write_text(USER_DATA)
         user.run(
-            *("vm", "create", "desk1", "--image", "debian:12", "--memory", "512M"),
+            *("vm", "create", "desk1", "--image", "debian:13", "--memory", "512M"),
             *("--ssh-key", f"{first}.pub", "--ssh-key", second.with_suffix(".pub").read_text()),
             *("--password", "-", "--packages", "hello", "--user-data", home / "own.yaml"),
             *("--nic", "network=nat,forward=2222:22", "--volume", "data,size=32M"),
-            *("--firmware", "uefi", "--disk-bus", "sata", "--nic-model", "e1000e"),
+            *("--firmware", "uefi", "--disk-bus", "sata"),
             stdin=f"{PASSWORD}\n",
         )
         user.wait_for_boot("desk1")
