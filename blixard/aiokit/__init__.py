@@ -3,6 +3,8 @@
 Start with `blixard.aiokit.tasks`, which runs background tasks and reports their failures.
 `blixard.aiokit.wakeup`, `blixard.aiokit.watermark` and `blixard.aiokit.filewatch` wake tasks on a
 signal, on a counter increase and on a file change.
+`blixard.aiokit.pacing` bounds the time that requests take from the loop, and
+`blixard.aiokit.stalls` measures the loop's delays.
 
 Four helpers run blocking calls in a thread. They differ in how they handle cancellation:
 

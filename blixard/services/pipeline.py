@@ -6,6 +6,7 @@ call metrics are implemented in `blixard.transport.calls`.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -16,6 +17,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.legacy_json import older_form
@@ -112,6 +114,7 @@ class Pipeline:
         self._readiness = readiness
         self._can_lead = can_lead
         self._before_metrics = before_metrics
+        self._scraping = asyncio.Lock()
         self._user_name = user_name
         self._rates = rates or RateLimiter(0, 0)
         self._tickets = console_tickets.Tickets(node_ctx.secrets.sign_ticket)
@@ -403,9 +406,12 @@ class Pipeline:
         self.authorizer.check(
             self._node_ctx.state, principal, permission, _CLUSTER, permission.value
         )
-        self._metrics.problems.set(await self.problems.problems_for_metrics(self._node_ctx))
-        await self._before_metrics()
-        return self._metrics.render()
+        problems = await self.problems.problems_for_metrics(self._node_ctx)
+        # Without the lock, another scrape could clear a gauge while the worker thread renders it.
+        async with self._scraping:
+            self._metrics.problems.set(problems)
+            await self._before_metrics()
+            return await compute(self._metrics.render)
 
 
 def request_digest(call: Call, secrets: SecretBox) -> str:

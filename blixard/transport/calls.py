@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 
+from blixard.aiokit.pacing import Work, paced
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.observability.failed_requests import record_failure
@@ -25,6 +26,9 @@ The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is re
 OK = "ok"
 CANCELLED = "cancelled"
 UNKNOWN = "unknown"
+
+_URGENT_METHODS = frozenset({"RenewLease", "HealthCheck"})
+"""The calls between nodes that never wait behind requests. Health checks also compare clocks."""
 
 _END = object()
 _BEARER = "bearer "
@@ -138,7 +142,9 @@ async def run_unary(dispatcher: Dispatcher, call: Call) -> Value:
         exception.
     """
     async with _guard_call(call):
-        return await dispatcher.unary(call)
+        if call.principal.kind == "node" and call.method.name in _URGENT_METHODS:
+            return await dispatcher.unary(call)
+        return await paced(dispatcher.unary(call), _work_of(call))
 
 
 async def run_stream(dispatcher: Dispatcher, call: Call) -> AsyncGenerator[Value, None]:
@@ -148,17 +154,25 @@ async def run_stream(dispatcher: Dispatcher, call: Call) -> AsyncGenerator[Value
 
     :raises BlixardError: as `run_unary`.
     """
-    items = dispatcher.stream(call)
+    items, work = dispatcher.stream(call), _work_of(call)
+
+    async def next_item() -> object:
+        return await anext(items, _END)
+
     try:
         while True:
             async with _guard_call(call):
-                item = await anext(items, _END)
+                item = await paced(next_item(), work)
             if not isinstance(item, Value):
                 return
             yield item
     finally:
         if isinstance(items, AsyncGenerator):
             await items.aclose()
+
+
+def _work_of(call: Call) -> Work:
+    return Work(call.principal.describe(), call.method.key)
 
 
 @asynccontextmanager

@@ -82,6 +82,7 @@ class Follower:
                     async for events in changes:
                         for item, _ in events:
                             self._apply_item(item)
+                            await asyncio.sleep(0)  # a backlog must not delay lease renewals
             except Compacted:
                 await self.load()
             except EtcdError as error:

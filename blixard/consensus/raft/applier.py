@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 import structlog
 
+from blixard.aiokit.pacing import SLICE_SECONDS, running_clock
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import (
@@ -99,12 +100,14 @@ class Applier:
         """Apply entries in order.
 
         :param apply_change: applies a configuration change.
-        :param on_yield: called after every ``slice_entries`` entries, so that the caller can send
-            heartbeats and serve reads during a long batch.
+        :param on_yield: called after every ``slice_entries`` entries or time slice, so that the
+            caller can send heartbeats and serve reads during a long batch.
 
         Raises `ApplyError`. The result of the failed entry is then not reported to its proposer.
         """
         proposals, machine = self._proposals, self._machine
+        clock = running_clock()
+        slice_ends_at = clock() + SLICE_SECONDS
         for count, entry in enumerate(entries, 1):
             result: object = None
             if entry.kind is not _NORMAL:
@@ -115,10 +118,12 @@ class Applier:
                 except Exception as error:
                     raise ApplyError(f"failed to apply entry {entry.index}") from error
             proposals.mark_applied(entry, result)
-            if not count % self._slice_entries and count < len(entries):
+            is_slice_over = not count % self._slice_entries or clock() >= slice_ends_at
+            if is_slice_over and count < len(entries):
                 self._advance_to(entry)
                 await asyncio.sleep(0)
                 on_yield()
+                slice_ends_at = clock() + SLICE_SECONDS
         self._advance_to(entries[-1])
 
     def _advance_to(self, entry: Entry) -> None:

@@ -9,6 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import compute
 from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
@@ -123,9 +124,7 @@ async def list_backup_schedules(
     matching = (record for record in records if request.tenant in {"", record.tenant})
     page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
     # Run in a thread, because each schedule may have to scan all VMs.
-    view = await asyncio.to_thread(
-        lambda: tuple(_schedule_view(state, record, now_ms) for record in page)
-    )
+    view = await compute(lambda: tuple(_schedule_view(state, record, now_ms) for record in page))
     return r.ListBackupSchedulesReply(schedules=view, next_page_token=token)
 
 

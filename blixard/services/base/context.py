@@ -224,7 +224,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
         except Refused as refused:
             raise_if_refused(refused.outcome)
         with self.node_ctx.pending_placements.track(before, command.body):
-            return await self._propose_with_retries(command, before)
+            async with self.node_ctx.proposal_slots:
+                return await self._propose_with_retries(command, before)
 
     async def _propose_with_retries(self, proposal: c.Command, before: ClusterState) -> Outcome:
         command = c.encode(proposal)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from pathlib import Path
@@ -29,6 +30,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.scope import Scope
 from blixard.usage.recorder import UsageRecorder
+
+PROPOSALS_MAX = 256
+"""The commands of requests that a node proposes at a time. Lease renewals queue behind them."""
 
 
 class PeerCaller(Protocol):
@@ -66,6 +70,9 @@ class NodeContext:
     stop_timeout_seconds: int
     pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""
+    proposal_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(PROPOSALS_MAX)
+    )
     latest_load: LatestLoad = field(default_factory=LatestLoad)
     host_observations: Callable[[], NodeObservations] = NodeObservations
     """Returns the latest results of the periodic checks of this host."""

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import suppress
 from typing import NamedTuple
 
+from blixard.aiokit.pacing import Work, paced
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.aiokit.watermark import Watermark
 from blixard.model import requests as r
@@ -57,7 +58,7 @@ class Feed:
         self._node_ctx, self._tenants, self._kinds = node_ctx, tenants, kinds
         self._update: Update | None = None
         self._sequence = Watermark()
-        self._task = spawn(self._run(), name="watch feed", on_failure=self._fail)
+        self._task = spawn(self._run_paced(), name="watch feed", on_failure=self._fail)
 
     async def update_after(self, sequence: int) -> Update:
         """Wait for a snapshot with a higher sequence number, and return the newest update.
@@ -77,6 +78,9 @@ class Feed:
     def _fail(self, error: BaseException) -> None:
         self.error = error
         self._sequence.close()
+
+    async def _run_paced(self) -> None:
+        await paced(self._run(), Work("watch feeds", "Watch"))
 
     async def _run(self) -> None:
         node_ctx, tracker = self._node_ctx, Tracker(self._kinds)

@@ -18,6 +18,7 @@ from blixard.schema import convert
 from blixard.schema.descriptors import PACKAGE, message_class
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.services.base.call import Call, Dispatcher
+from blixard.transport import large_messages
 from blixard.transport.calls import (
     UNKNOWN,
     Observer,
@@ -95,9 +96,9 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
             try:
                 with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = convert.decode(method.request, data)
+                    request = await large_messages.decode(method.request, data)
                     call = self._build_call(method, origin, request, context)
-                    return convert.encode(await run_unary(self._dispatcher, call))
+                    return await large_messages.encode(await run_unary(self._dispatcher, call))
             except BlixardError as error:
                 return await abort(context, error)
 
@@ -108,7 +109,7 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
             try:
                 with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = convert.decode(method.request, data)
+                    request = await large_messages.decode(method.request, data)
                     call = self._build_call(method, origin, request, context)
                     await self._send_replies(call, context)
             except (BlixardError, ConnectionError) as error:
@@ -124,7 +125,7 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
                     request = await self._read_upload_request(method, frames)
                     async with aclosing(self._read_upload_body(method, frames)) as body:
                         call = self._build_call(method, origin, request, context, body)
-                        return convert.encode(await run_unary(self._dispatcher, call))
+                        return await large_messages.encode(await run_unary(self._dispatcher, call))
             except BlixardError as error:
                 return await abort(context, error)
 
@@ -135,7 +136,9 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
             try:
                 with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = convert.decode(method.request, await self._next_frame(frames) or b"")
+                    request = await large_messages.decode(
+                        method.request, await self._next_frame(frames) or b""
+                    )
                     async with aclosing(_read_inputs(method, frames)) as inputs:
                         call = self._build_call(method, origin, request, context, inputs=inputs)
                         await self._send_replies(call, context)

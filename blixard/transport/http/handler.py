@@ -12,6 +12,7 @@ from contextlib import aclosing
 import msgspec
 from aiohttp import web
 
+from blixard.aiokit.pacing import Work, compute, paced
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema.methods import BY_KEY, Kind, Method
@@ -47,6 +48,7 @@ from blixard.transport.stream_keepalive import StreamKeepalive
 
 TRANSPORT_NAME = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
+_LARGE_JSON_BYTES = 128 * 1024
 _RATE_LIMIT_EXEMPT = frozenset({"/health", "/ready", "/metrics"})
 """Paths that are exempt from rate limits.
 
@@ -116,7 +118,10 @@ class Handler:
                     request, call, duplicate_keys.warning(_query_json(request))
                 )
         data = await read_request(request, self._limits)
-        message, warning = decode_request(method.request, data), duplicate_keys.warning(data)
+        is_small = len(data) < _LARGE_JSON_BYTES
+        message, warning = (
+            _decode(method, data) if is_small else await compute(_decode, method, data)
+        )
         if method.kind is Kind.SERVER_STREAM:
             lines = LineStream(request, self._limits, _warning_headers(warning))
             return await self._serve_stream(request, method, principal, message, outcome, lines)
@@ -143,7 +148,7 @@ class Handler:
         if request.method not in ("GET", "HEAD"):
             raise MethodNotAllowedError(request.path, "GET")
         check_has_role(principal)
-        return await page(principal)
+        return await paced(page(principal), Work(principal.describe(), request.path))
 
     def _authenticate(self, request: web.BaseRequest, *, rate_limited: bool = True) -> Principal:
         connection = request.get_extra_info("socket")
@@ -311,6 +316,11 @@ class Handler:
 
     async def _openapi(self, principal: Principal) -> web.Response:
         return plain_response(await asyncio.to_thread(openapi.encoded_document))
+
+
+def _decode(method: Method, data: bytes) -> tuple[Value, str]:
+    """Return the request and the warning about its duplicate keys."""
+    return decode_request(method.request, data), duplicate_keys.warning(data)
 
 
 def _request_from_query(request: web.BaseRequest, method: Method) -> Value:

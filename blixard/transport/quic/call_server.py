@@ -20,6 +20,7 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema import convert
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.services.base.call import Call, Dispatcher
+from blixard.transport import large_messages
 from blixard.transport.calls import (
     UNKNOWN,
     Observer,
@@ -122,7 +123,7 @@ class CallServer:
                     raise invalid(
                         "method", f"{method.key} requires the ALPN protocol {ALPNS[method.service]}"
                     )
-                request = convert.decode(
+                request = await large_messages.decode(
                     method.request, await self._expect_frame(framed, FrameKind.MESSAGE)
                 )
                 await self._send_replies(
@@ -141,7 +142,7 @@ class CallServer:
 
     async def _send_replies(self, framed: FramedStream, call: Call) -> None:
         if call.method.kind in {Kind.UNARY, Kind.UPLOAD}:
-            reply = convert.encode(await run_unary(self._dispatcher, call))
+            reply = await large_messages.encode(await run_unary(self._dispatcher, call))
             await framed.send_last(
                 framing.encode_message(reply), timeout_seconds=self._limits.write_seconds
             )

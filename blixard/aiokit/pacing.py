@@ -1,0 +1,177 @@
+"""Keeps the work of requests from delaying the other tasks of an event loop.
+
+asyncio runs all ready tasks before it looks at timers and sockets again, so a burst of requests
+would delay a heartbeat by the sum of their costs. `paced` bounds that sum. A single step (the code
+between two suspensions) cannot be interrupted, so a long computation must go through `compute`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+import types
+from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import Any, NamedTuple, ParamSpec, TypeVar
+from weakref import WeakKeyDictionary
+
+from blixard.aiokit.turn_queue import TurnQueue
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+SLICE_SECONDS = 0.01
+"""The time in each iteration of the loop after which no further paced step begins."""
+
+SWITCH_INTERVAL_SECONDS = 0.0002
+"""How long the loop waits for the GIL while `compute` runs.
+
+The loop releases the GIL in every system call. With Python's default of 5 ms, an iteration that
+writes to 200 sockets would take a second.
+"""
+
+_WAKE_AT_ONCE = 32
+
+# A second thread would add no throughput under the GIL, and would lengthen the loop's waits.
+_executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="compute")
+
+
+class Work(NamedTuple):
+    """Identifies paced work. Callers take turns, and `name` appears in reports of stalls."""
+
+    caller: str = ""
+    name: str = ""
+
+
+_BACKGROUND = Work()
+_current_work = ContextVar("current_work", default=_BACKGROUND)
+
+
+class Pacer:
+    """The queues of one event loop. `running` is the work whose step is executing, if any."""
+
+    def __init__(self) -> None:
+        self.running: Work | None = None
+        self._steps = TurnQueue()
+        self._slice_ends_at: float | None = None
+        self._is_renewal_scheduled = False
+        self._computations = TurnQueue()
+        self._is_computing = False
+
+    def backlog_seconds(self) -> float:
+        """Return how long the oldest queued work has been waiting for the processor."""
+        return max(self._steps.longest_wait_seconds(), self._computations.longest_wait_seconds())
+
+    @types.coroutine
+    def run_steps(self, coroutine: Coroutine[Any, Any, T], work: Work) -> Generator[Any, None, T]:
+        """Drive `coroutine` as ``await`` does, but wait for a time slice before each step."""
+        error: BaseException | None = None
+        while True:
+            is_cancelled = error is not None and not isinstance(error, Exception)
+            if not is_cancelled and (self._steps or not self._try_step()):
+                try:
+                    yield from self._steps.wait(work.caller, self._try_step).__await__()
+                except BaseException as interruption:
+                    error = interruption
+            token, self.running = _current_work.set(work), work
+            try:
+                awaited = coroutine.send(None) if error is None else coroutine.throw(error)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            finally:
+                error = self.running = None
+                _current_work.reset(token)
+            try:
+                yield awaited
+            except BaseException as thrown:
+                error = thrown
+
+    async def compute(self, function: Callable[[], T]) -> T:
+        """Run `function` in the worker thread when the current caller has its turn."""
+        try:
+            if self._computations or not self._try_compute():
+                await self._computations.wait(_current_work.get().caller, self._try_compute)
+            try:
+                return await asyncio.get_running_loop().run_in_executor(
+                    _executor, _with_quick_switches, function
+                )
+            finally:
+                self._is_computing = False
+        finally:
+            # A task that is cancelled just after its wake-up must pass its turn on as well.
+            if not self._is_computing:
+                self._computations.wake(1)
+
+    def _try_compute(self) -> bool:
+        was_free, self._is_computing = not self._is_computing, True
+        return was_free
+
+    def _try_step(self) -> bool:
+        now = running_clock()()
+        if self._slice_ends_at is None:
+            self._slice_ends_at = now + SLICE_SECONDS
+            self._schedule_renewal()
+        return now < self._slice_ends_at
+
+    def _schedule_renewal(self) -> None:
+        if not self._is_renewal_scheduled:
+            self._is_renewal_scheduled = True
+            asyncio.get_running_loop().call_soon(self._renew_slice)
+
+    def _renew_slice(self) -> None:
+        self._slice_ends_at, self._is_renewal_scheduled = None, False
+        if self._steps:
+            self._steps.wake(_WAKE_AT_ONCE)
+            self._schedule_renewal()
+
+
+_pacers: WeakKeyDictionary[asyncio.AbstractEventLoop, Pacer] = WeakKeyDictionary()
+
+
+def running_clock() -> Callable[[], float]:
+    """Return a clock for time slices.
+
+    The loop's own clock keeps simulations deterministic, but uvloop's clock stands still during an
+    iteration.
+    """
+    loop = asyncio.get_running_loop()
+    return loop.time if isinstance(loop, asyncio.BaseEventLoop) else time.monotonic
+
+
+def current_pacer() -> Pacer:
+    """Return the pacer of the running loop."""
+    loop = asyncio.get_running_loop()
+    if (pacer := _pacers.get(loop)) is None:
+        pacer = _pacers[loop] = Pacer()
+    return pacer
+
+
+async def paced(coroutine: Coroutine[Any, Any, T], work: Work | None = None) -> T:
+    """Await `coroutine`, whose steps share one time slice per iteration with all paced work.
+
+    Tasks that the coroutine starts are not paced, because some of them outlive the request and
+    carry heartbeats. To pace such a task as a part of its request, call `paced` without `work`.
+    """
+    return await current_pacer().run_steps(coroutine, work or _current_work.get())
+
+
+async def compute(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run a long computation on immutable values outside the loop.
+
+    All computations share one thread, so `function` must not wait for a network or a mount. If the
+    caller is cancelled, a computation that has begun still runs to its end.
+    """
+    return await current_pacer().compute(partial(copy_context().run, function, *args, **kwargs))
+
+
+def _with_quick_switches(function: Callable[[], T]) -> T:
+    previous = sys.getswitchinterval()
+    sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
+    try:
+        return function()
+    finally:
+        sys.setswitchinterval(previous)

@@ -1,0 +1,123 @@
+"""Paced work leaves the loop to other tasks, and otherwise behaves as a plain await."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections import Counter
+from contextlib import suppress
+
+import pytest
+
+from blixard.aiokit import pacing
+from blixard.aiokit.pacing import SLICE_SECONDS, Work, compute, current_pacer, paced
+from tests.support.tasks import start_task
+
+
+class WorkClock:
+    """Advances only when a test spends time, so that the machine's load has no effect."""
+
+    now = 0.0
+
+    def spend(self, slices: float) -> None:
+        self.now += slices * SLICE_SECONDS
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> WorkClock:
+    clock = WorkClock()
+    monkeypatch.setattr(pacing, "running_clock", lambda: lambda: clock.now)
+    return clock
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_burst_is_spread_over_iterations(clock: WorkClock, fails: bool) -> None:
+    quorum, steps, iteration = asyncio.get_running_loop().create_future(), Counter(), 0
+
+    async def request() -> None:
+        with suppress(ConnectionError):
+            await quorum
+        clock.spend(0.4)
+        steps[iteration] += 1
+
+    requests = asyncio.gather(*(paced(request()) for _ in range(200)))
+    await asyncio.sleep(0)
+    quorum.set_exception(ConnectionError()) if fails else quorum.set_result(None)
+    while not requests.done():
+        iteration += 1
+        await asyncio.sleep(0)
+    assert steps.total() == 200
+    assert max(steps.values()) == 3
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+async def test_callers_take_turns(clock: WorkClock, in_thread: bool) -> None:
+    served: list[int] = []
+
+    async def request(number: int) -> None:
+        if in_thread:
+            await compute(served.append, number)
+        else:
+            clock.spend(2)
+            served.append(number)
+
+    flood = [paced(request(number), Work("flood")) for number in range(100)]
+    await asyncio.gather(*flood, paced(request(100), Work("other")))
+    assert served == [0, 1, 100, *range(2, 100)]
+    assert current_pacer().backlog_seconds() == 0
+
+
+async def test_work_that_is_cancelled_in_the_queue_cleans_up(clock: WorkClock) -> None:
+    events: list[str] = []
+    go = asyncio.Event()
+
+    async def request() -> None:
+        try:
+            await go.wait()
+            clock.spend(2)
+            events.append("ran")
+        except asyncio.CancelledError:
+            await asyncio.sleep(0)
+            events.append("cleaned up")
+            raise
+
+    tasks = [start_task(paced(request())) for _ in range(3)]
+    await asyncio.sleep(0)
+    go.set()
+    await asyncio.sleep(0)
+    tasks[1].cancel()
+    await asyncio.wait(tasks)
+    assert sorted(events) == ["cleaned up", "ran", "ran"]
+    assert [task.cancelled() for task in tasks] == [False, True, False]
+
+
+async def test_timeouts_and_errors_pass_through() -> None:
+    async def request() -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                await asyncio.Event().wait()
+        await compute(int, "no number")
+
+    with pytest.raises(ValueError, match="no number"):
+        await paced(request())
+    assert current_pacer().running is None
+
+
+@pytest.mark.parametrize("iterations", range(4))
+async def test_cancelled_computation_passes_its_turn_on(iterations: int) -> None:
+    release = threading.Event()
+    first, second, third = (start_task(compute(release.wait)) for _ in range(3))
+    await asyncio.sleep(0)
+    first.cancel()
+    for _ in range(iterations):
+        await asyncio.sleep(0)
+    second.cancel()
+    release.set()
+    assert await third
+
+
+async def test_computation_gives_the_gil_up_quickly() -> None:
+    usual = sys.getswitchinterval()
+    assert await compute(sys.getswitchinterval) < usual / 10
+    assert sys.getswitchinterval() == pytest.approx(usual, rel=0.01)
