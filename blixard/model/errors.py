@@ -35,6 +35,7 @@ class Reason(StrEnum):
     """
 
     NOT_READY = "not_ready"  # the daemon is starting or shutting down
+    OVERLOADED = "overloaded"  # the node cannot keep up with the caller's concurrent calls
     BAD_CERTIFICATE = "bad_certificate"  # the TLS handshake failed on a certificate
     RELAY_CONFIG = "relay_config"  # a file of `blixard relay` is missing or invalid
     RELAY_DISCONNECTED = "relay_disconnected"  # no direct path to a node, and no relay connection

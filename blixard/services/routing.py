@@ -23,6 +23,7 @@ from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
 from blixard.services.fair_queue import FairQueue
 from blixard.services.guest.console_handoff import is_console_stream, stream_across_migrations
+from blixard.services.overload import LoadShedder
 from blixard.services.pipeline import Pipeline
 from blixard.services.registry import check_feature_levels
 from blixard.state.cluster import ClusterState
@@ -69,6 +70,7 @@ class Router:
         self._member_id_of = member_id_of
         self._peers = peers
         self._fair_queue = FairQueue()
+        self._load_shedder = LoadShedder(node_ctx.node)
         self.unix_principal = pipeline.unix_principal
         self.authenticate = pipeline.authenticate
         self.authenticate_certificate = pipeline.authenticate_certificate
@@ -84,11 +86,12 @@ class Router:
 
         The call first waits in a fair queue, so that a busy client cannot starve other clients.
         """
-        async with self._fair_queue.slot(call):
-            if call.method.kind is Kind.UNARY and not call.method.waits:
-                return await self._route_unary(call)
-            async with self._pipeline.sessions.guard(call.principal):
-                return await self._route_unary(call)
+        with self._load_shedder.admit(call):
+            async with self._fair_queue.slot(call):
+                if call.method.kind is Kind.UNARY and not call.method.waits:
+                    return await self._route_unary(call)
+                async with self._pipeline.sessions.guard(call.principal):
+                    return await self._route_unary(call)
 
     async def _route_unary(self, call: Call) -> Value:
         routing = _call_destination(call)

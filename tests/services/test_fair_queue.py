@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
+from blixard.aiokit.pacing import compute
+from blixard.client.retry import RetryPolicy
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Reason
 from blixard.schema.methods import Effect
+from blixard.services import overload
 from blixard.services.fair_queue import CONCURRENCY_PER_CALLER
 from tests.services.two_nodes import Pair, pair
 from tests.support.clusters.in_process_node import InProcessNode
@@ -61,3 +66,25 @@ async def test_cancelled_call_releases_its_slot(both: Pair) -> None:
         call.cancel()
     await asyncio.gather(*calls, return_exceptions=True)
     assert await call_via(both, *arguments) is not None
+
+
+async def test_overloaded_node_refuses_only_the_excess_calls(
+    both: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(overload, "BACKLOG_SECONDS_MAX", 0)
+    release = threading.Event()
+    admitted = [start_task(compute(release.wait)) for _ in range(2)]
+    admitted += [
+        start_task(call_via(both, *CALLS["here"])) for _ in range(overload.CALLS_ALWAYS_ADMITTED)
+    ]
+    excess = start_task(call_via(both, *CALLS["here"]))
+    admitted.append(start_task(call_via(both, *CALLS["here"], Role.VIEWER)))
+    admitted.append(start_task(call_via(both, 1, r.ListMembersRequest())))
+    await asyncio.sleep(0)
+    release.set()
+    await asyncio.gather(*admitted)
+    with pytest.raises(BlixardError) as refusal:
+        await excess
+    assert refusal.value.reason == Reason.OVERLOADED
+    assert RetryPolicy().delay(Effect.READ, refusal.value, failures=9, waited=0, jitter=0)
+    assert await call_via(both, *CALLS["here"]) is not None
