@@ -10,7 +10,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -280,7 +280,8 @@ async def _run(loaded: LoadedSettings) -> int:
         if starting.done():
             starting.result()
             notify(READY, "STATUS=serving")
-            await asyncio.wait({stopping, switching}, return_when=asyncio.FIRST_COMPLETED)
+            with closing(daemon.detect_stalls()):
+                await asyncio.wait({stopping, switching}, return_when=asyncio.FIRST_COMPLETED)
         else:
             starting.cancel()
             with suppress(asyncio.CancelledError):

@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.stalls import StallDetector
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import spawn
 from blixard.config.formats import is_unspecified, parse_bind_address
@@ -34,6 +35,7 @@ from blixard.daemon.peers.certificate import renew_via_voter
 from blixard.daemon.peers.certificate_renewal import CertificateRenewer
 from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
 from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
+from blixard.daemon.telemetry.stalls import detect_stalls
 from blixard.daemon.web_ui import make_sign_in, ui_urls
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
@@ -127,6 +129,10 @@ class Daemon:
         node.not_ready_reason = ""
         self._start_tasks(runtime)
         _log.info("ready", node=self.settings.node.name, **self.addresses)
+
+    def detect_stalls(self) -> StallDetector:
+        """Start reporting the stalls of the running loop, which must serve only this daemon."""
+        return detect_stalls(self._node.metrics.stalls)
 
     async def stop(self) -> None:
         """Stop serving and finish work in progress. Guests keep running, unless the host stops.

@@ -6,6 +6,7 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+STALL_MINUTES = 15
 INTERNAL_ERROR_MINUTES = 15
 """How long an internal error stays in the list."""
 HOST_CHECKS = (
@@ -47,6 +48,7 @@ class ProblemKind(StrEnum):
     NODE_UNREACHABLE = "node_unreachable"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"
+    DAEMON_STALLED = "daemon_stalled"
     INTERNAL_ERROR = "internal_error"
     RESTORE_PAUSE = "restore_pause"
     RELAY_UNREACHABLE = "relay_unreachable"

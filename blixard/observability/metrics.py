@@ -35,6 +35,7 @@ from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.internal_errors import InternalErrors
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.loop_stalls import LoopStalls
 from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.observability.offsite_metrics import OffsiteMetrics
 from blixard.observability.path_metrics import PathMetrics
@@ -118,6 +119,7 @@ class Metrics:
         self.pools = PoolMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
         self.internal_errors = InternalErrors(self.registry)
+        self.stalls = LoopStalls(self.registry)
         self.token_expiry = Gauge(
             "blixard_token_end_timestamp_seconds",
             "Unix time at which a token or client certificate with a lifetime of over 7 days "

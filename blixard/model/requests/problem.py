@@ -55,6 +55,19 @@ class StoreCondition(Value, frozen=True):
         return self.size_bytes > 0 and self.free_bytes < max(self.size_bytes // 10, 1 << 30)
 
 
+class LoopStall(Value, frozen=True):
+    """A time in which a daemon's event loop did not run.
+
+    :param cpu_ms: the processor time that the daemon used meanwhile.
+    :param is_caused_by_host: the whole process stood still.
+    """
+
+    duration_ms: int = 0
+    cpu_ms: int = 0
+    cause: str = ""
+    is_caused_by_host: bool = False
+
+
 class NodeObservations(Value, frozen=True):
     """What a node knows about itself beyond the replicated state. A time is 0 if it is unknown.
 
@@ -96,6 +109,7 @@ class NodeObservations(Value, frozen=True):
     browser_certificate_error: str = ""
     vxlan_lost_mtus: dict[str, int] = {}
     disconnected_guests: dict[str, str] = {}
+    stalls: tuple[LoopStall, ...] = ()
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

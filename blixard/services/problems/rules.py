@@ -37,6 +37,7 @@ from blixard.services.problems import (
     outdated_qemu,
     quorum,
     restore_pause,
+    stalls,
     storage,
     strays,
     vms,
@@ -57,6 +58,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
     certificates.expiring,
     credentials.browser_certificates,
     hosts.internal_errors,
+    stalls.stalled_daemons,
     hosts.failed_checks,
 )
 """The rules whose findings and remedies hold without quorum."""

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.cluster import Member
@@ -73,7 +74,7 @@ class ProblemService:
             for subject_type, method in LIST_METHODS.items()
             if ctx.denial(method, method.request()) is None
         }
-        return await asyncio.to_thread(_reply, facts, visible_types)
+        return await compute(_reply, facts, visible_types)
 
     async def get_node_observations(
         self, ctx: CallContext, request: r.GetNodeObservationsRequest
@@ -91,14 +92,14 @@ class ProblemService:
         if not (status.is_leader or is_leaderless_voter):
             return ()
         facts = await self._gather_facts(node_ctx)
-        return (await asyncio.to_thread(_reply, facts, LIST_METHODS)).problems
+        return (await compute(_reply, facts, LIST_METHODS)).problems
 
     async def problems_for_notifications(
         self, node_ctx: NodeContext
     ) -> tuple[list[Problem], frozenset[str]]:
         """Return the list without a limit for each kind, and the members with missing facts."""
         facts = await self._gather_facts(node_ctx)
-        problems = await asyncio.to_thread(lambda: find_problems(_with_time_zones(facts)))
+        problems = await compute(lambda: find_problems(_with_time_zones(facts)))
         complete = (node for node, found in facts.observations.items() if not found.is_incomplete)
         return problems, frozenset(facts.state.members).difference(complete)
 
@@ -140,6 +141,7 @@ def _lasting_part(observed: r.NodeObservations) -> r.NodeObservations:
         paths=(),
         memory_used_bytes=0,
         internal_errors=(),
+        stalls=(),
         vxlan_lost_mtus={},
     )
 

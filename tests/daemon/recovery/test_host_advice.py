@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import closing
 
 import pytest
 
@@ -73,6 +74,27 @@ async def test_daemon_survives_bugs_in_a_worker_a_loop_and_a_call(
     monkeypatch.setattr("blixard.observability.internal_errors.INTERNAL_ERROR_MINUTES", 0)
     await cluster.until_cleared(problem)
     await cluster.assert_runs_with("web", data)
+
+
+async def test_stall_names_its_call(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def spin(*_: object) -> tuple[()]:
+        until = time.process_time() + 1.5
+        while time.process_time() < until:
+            pass
+        return ()
+
+    with closing(cluster["node1"].daemon.detect_stalls()), monkeypatch.context() as patch:
+        patch.setattr("blixard.services.cluster.service._node_views", spin)
+        await cluster.run("node list")
+    problem = await cluster.problem("daemon_stalled", "node/node1")
+    assert "NodeService/ListNodes in blixard.services.cluster.service" in problem.detail
+    assert await metric(cluster, "blixard_event_loop_delay_seconds_sum") > 1
+    monkeypatch.chdir(cluster.root)
+    assert ".tar.gz" in await cluster.run_advice(problem)
+    monkeypatch.setattr("blixard.observability.loop_stalls.STALL_MINUTES", 0)
+    await cluster.until_cleared(problem)
 
 
 async def test_expired_client_certificate_is_revoked(

@@ -39,6 +39,7 @@ from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
 from blixard.model.replicated.records import TokenRecord
 from blixard.model.replicated.state_check import StateDigest
+from blixard.model.requests import LoopStall
 from blixard.model.requests.problem import FailedCheck, StoreCondition
 from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, RunRecord, ScheduleRecord
@@ -266,6 +267,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),
     ("node_memory_low", "node/n2", "top",
      [observe("n2", memory_used_bytes=96, memory_total_bytes=100)]),
+    ("daemon_stalled", "node/n2", "support", [observe("n2", stalls=(LoopStall(cpu_ms=1500),))]),
     ("internal_error", "node/n2", "support", [observe("n2", internal_errors=("drills",))]),
     ("host_check_failed", "node/n2", "on n2: install",
      [observe("n2", failed_checks=(FailedCheck("hook", "no hook", "install the hook"),))]),
@@ -515,3 +517,10 @@ def test_the_work_grows_linearly_with_the_cluster(shared: bool) -> None:
         return pstats.Stats(profile).total_calls
 
     assert function_calls(64) < 9 * function_calls(8)
+
+
+def test_pause_of_a_host_is_a_problem_only_if_it_recurs() -> None:
+    pause = LoopStall(duration_ms=9000, is_caused_by_host=True)
+    assert not after(observe("n2", stalls=(pause,) * 2)).problems()
+    (problem,) = after(observe("n2", stalls=(pause,) * 3)).problems()
+    assert "reduce the load" in problem.remedy
