@@ -8,12 +8,11 @@ between two suspensions) cannot be interrupted, so a long computation must go th
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
 import types
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
@@ -27,7 +26,7 @@ SLICE_SECONDS = 0.01
 """The time in each iteration of the loop after which no further paced step begins."""
 
 SWITCH_INTERVAL_SECONDS = 0.0002
-"""How long the loop waits for the GIL while `compute` runs.
+"""For `sys.setswitchinterval`: how long the loop waits for the GIL while a thread computes.
 
 The loop releases the GIL in every system call. With Python's default of 5 ms, an iteration that
 writes to 200 sockets would take a second.
@@ -35,8 +34,9 @@ writes to 200 sockets would take a second.
 
 _WAKE_AT_ONCE = 32
 
-# A second thread would add no throughput under the GIL, and would lengthen the loop's waits.
-_executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="compute")
+# More threads would add no throughput under the GIL, and would lengthen the loop's waits.
+_interactive_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="compute")
+_bulk_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="bulk compute")
 
 
 class Work(NamedTuple):
@@ -50,6 +50,31 @@ _BACKGROUND = Work()
 _current_work = ContextVar("current_work", default=_BACKGROUND)
 
 
+class _Worker:
+    """Gives a thread to one computation at a time, with the callers taking turns."""
+
+    def __init__(self, thread: ThreadPoolExecutor) -> None:
+        self.queue = TurnQueue()
+        self._thread, self._is_busy = thread, False
+
+    async def run(self, function: Callable[[], T]) -> T:
+        try:
+            if self.queue or not self._try_acquire():
+                await self.queue.wait(_current_work.get().caller, self._try_acquire)
+            try:
+                return await asyncio.get_running_loop().run_in_executor(self._thread, function)
+            finally:
+                self._is_busy = False
+        finally:
+            # A task that is cancelled just after its wake-up must pass its turn on as well.
+            if not self._is_busy:
+                self.queue.wake(1)
+
+    def _try_acquire(self) -> bool:
+        was_free, self._is_busy = not self._is_busy, True
+        return was_free
+
+
 class Pacer:
     """The queues of one event loop. `running` is the work whose step is executing, if any."""
 
@@ -58,12 +83,12 @@ class Pacer:
         self._steps = TurnQueue()
         self._slice_ends_at: float | None = None
         self._is_renewal_scheduled = False
-        self._computations = TurnQueue()
-        self._is_computing = False
+        self.interactive, self.bulk = _Worker(_interactive_thread), _Worker(_bulk_thread)
 
     def backlog_seconds(self) -> float:
         """Return how long the oldest queued work has been waiting for the processor."""
-        return max(self._steps.longest_wait_seconds(), self._computations.longest_wait_seconds())
+        queues = (self._steps, self.interactive.queue, self.bulk.queue)
+        return max(queue.longest_wait_seconds() for queue in queues)
 
     @types.coroutine
     def run_steps(self, coroutine: Coroutine[Any, Any, T], work: Work) -> Generator[Any, None, T]:
@@ -89,26 +114,6 @@ class Pacer:
                 yield awaited
             except BaseException as thrown:
                 error = thrown
-
-    async def compute(self, function: Callable[[], T]) -> T:
-        """Run `function` in the worker thread when the current caller has its turn."""
-        try:
-            if self._computations or not self._try_compute():
-                await self._computations.wait(_current_work.get().caller, self._try_compute)
-            try:
-                return await asyncio.get_running_loop().run_in_executor(
-                    _executor, _with_quick_switches, function
-                )
-            finally:
-                self._is_computing = False
-        finally:
-            # A task that is cancelled just after its wake-up must pass its turn on as well.
-            if not self._is_computing:
-                self._computations.wake(1)
-
-    def _try_compute(self) -> bool:
-        was_free, self._is_computing = not self._is_computing, True
-        return was_free
 
     def _try_step(self) -> bool:
         now = running_clock()()
@@ -165,13 +170,9 @@ async def compute(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     All computations share one thread, so `function` must not wait for a network or a mount. If the
     caller is cancelled, a computation that has begun still runs to its end.
     """
-    return await current_pacer().compute(partial(copy_context().run, function, *args, **kwargs))
+    return await current_pacer().interactive.run(partial(function, *args, **kwargs))
 
 
-def _with_quick_switches(function: Callable[[], T]) -> T:
-    previous = sys.getswitchinterval()
-    sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
-    try:
-        return function()
-    finally:
-        sys.setswitchinterval(previous)
+async def compute_in_bulk(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Like `compute`, for work that can take seconds and must not delay a status or a list."""
+    return await current_pacer().bulk.run(partial(function, *args, **kwargs))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread, install_executor
+from blixard.aiokit.pacing import SWITCH_INTERVAL_SECONDS
 from blixard.config.loader import DEFAULT_PATH, LoadedSettings, load
 from blixard.config.text_files import read_text
 from blixard.daemon.host.systemd import READY, notify
@@ -265,6 +266,7 @@ async def _run(loaded: LoadedSettings) -> int:
     # Exempt the imported objects from later garbage collections as well.
     gc.freeze()
     gc.enable()
+    sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     log = structlog.get_logger("blixard.daemon")
     for warning in loaded.warnings:
         log.warning(warning)

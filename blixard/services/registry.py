@@ -33,7 +33,6 @@ from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
 from blixard.services.notifications import rpcs as notifications
 from blixard.services.playbook import rpcs as playbook
-from blixard.services.playbook.service import PlaybookService
 from blixard.services.pools import rpcs as pools
 from blixard.services.problems import rpcs as problems
 from blixard.services.problems.service import ProblemService
@@ -110,7 +109,6 @@ def build_handlers(
         ClusterService: ClusterService(readiness),
         ResyncService: ResyncService(),
         ProblemService: problem_service,
-        PlaybookService: PlaybookService(),
         SupportArchiveService: SupportArchiveService(route),
         WatchService: WatchService(),
         UsageService: UsageService(),

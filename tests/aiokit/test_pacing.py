@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
 from collections import Counter
 from contextlib import suppress
@@ -117,7 +116,9 @@ async def test_cancelled_computation_passes_its_turn_on(iterations: int) -> None
     assert await third
 
 
-async def test_computation_gives_the_gil_up_quickly() -> None:
-    usual = sys.getswitchinterval()
-    assert await compute(sys.getswitchinterval) < usual / 10
-    assert sys.getswitchinterval() == pytest.approx(usual, rel=0.01)
+async def test_bulk_work_does_not_delay_other_computations() -> None:
+    release = threading.Event()
+    bulk = start_task(pacing.compute_in_bulk(release.wait, 60))
+    await asyncio.sleep(0)
+    await compute(release.set)
+    assert await bulk

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute_in_bulk
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
@@ -127,13 +128,16 @@ class CallContext(Struct, frozen=True, kw_only=True):
         outcome = find_outcome(state, request_id, self.digest())
         return None if outcome is None else self._check_outcome(outcome)
 
-    async def commit(self, decide: Callable[[ClusterState], Decision]) -> Outcome | None:
+    async def commit(
+        self, decide: Callable[[ClusterState], Decision], *, is_slow: bool = False
+    ) -> Outcome | None:
         """Build a command with `decide` from the newest state, and propose the command.
 
         If a concurrent change conflicts with the command, both steps are repeated. Return None if
         nothing needed to change. In that case nothing is stored: the request ID stays unused, and a
         retry is evaluated against the state at that time.
 
+        :param is_slow: run `decide`, which must be pure, outside the event loop.
         :raises BlixardError: the error from `decide`, or the reason the command was rejected.
         """
         for _ in range(CONFLICTS_MAX):
@@ -142,9 +146,12 @@ class CallContext(Struct, frozen=True, kw_only=True):
                 return earlier_outcome
             self.reauthorize()
             check_revision(self.call.request, self.node_ctx.state)
-            decision = self.node_ctx.pending_placements.decide_with_pending(
-                decide, self.node_ctx.state
-            )
+            pending, state = self.node_ctx.pending_placements, self.node_ctx.state
+            if is_slow:
+                decision = await compute_in_bulk(pending.copy().decide_with_pending, decide, state)
+                self.reauthorize()
+            else:
+                decision = pending.decide_with_pending(decide, state)
             if decision.body is None:
                 return None
             outcome = await self._propose(decision)
@@ -156,14 +163,17 @@ class CallContext(Struct, frozen=True, kw_only=True):
             retry_after=1.0,
         )
 
-    def dry_run(self, *bodies: c.Body | None) -> ClusterState:
+    def dry_run(
+        self, *bodies: c.Body | None, planned_on: ClusterState | None = None
+    ) -> ClusterState:
         """Apply commands to a copy of the state, so that a dry run fails as the real call would.
 
+        :param planned_on: the state to copy, if the plan took so long that newer states exist.
         :returns: the resulting state, with the resources of all tenants.
         :raises BlixardError: the reason a command would be rejected.
         """
         check_revision(self.call.request, self.node_ctx.state)
-        state = initial = self.node_ctx.state_machine.state
+        state = initial = planned_on or self.node_ctx.state_machine.state
         for body in bodies:
             if body is not None:
                 command = self._build_command(Decision(body=body), body)

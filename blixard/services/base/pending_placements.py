@@ -35,6 +35,12 @@ class PendingPlacements:
         self._loads: dict[str, Load] = {}
         self._constrained_vms: dict[str, VmRecord] = {}
 
+    def copy(self) -> PendingPlacements:
+        """Return the current placements, for a decision in another thread."""
+        other = PendingPlacements()
+        other._loads, other._constrained_vms = dict(self._loads), dict(self._constrained_vms)
+        return other
+
     def decide_with_pending(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
         """Run `decide` on a state that includes the pending placements.
 

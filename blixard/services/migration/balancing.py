@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import compute_in_bulk
 from blixard.model import requests as r
 from blixard.model.balancing import BalancingMigration, LoadEvaluation, SustainedLoad
 from blixard.model.placement import BalanceMode
@@ -102,13 +102,13 @@ class LoadEvaluator:
             )
             forbidden[vm.uuid] = await self._forbidden_targets(state, vm)
 
-        steps = await in_thread(select)
+        steps = await compute_in_bulk(select)
         for _ in range(ROUNDS_MAX):
             unchecked = [state.vms[step.vm] for step in steps if step.vm not in forbidden]
             if not unchecked:
                 break
             await asyncio.gather(*map(check, unchecked))
-            steps = await in_thread(select)
+            steps = await compute_in_bulk(select)
         return tuple(
             BalancingMigration(
                 name=step.name,

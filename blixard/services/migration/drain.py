@@ -8,11 +8,12 @@ planned, each VM is measured: its node reports the disk usage, and whether the V
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from msgspec import UNSET
 
+from blixard.aiokit.pacing import compute, compute_in_bulk, paced
 from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
 from blixard.model.replicated import commands as c
@@ -65,7 +66,7 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
     state = ctx.node_ctx.state
     warnings = (
         *replica_warnings.cordon_warnings(state, request.name),
-        *coverage.drain_warnings(state, request.name),
+        *await compute(coverage.drain_warnings, state, request.name),
     )
     return _node_reply(ctx, request.name, changed=changed, warnings=warnings)
 
@@ -172,8 +173,8 @@ async def _begin_batch(
         if request.dry_run:
             # Raise if a different request has used this request ID, as the real call would.
             ctx.stored_outcome()
-            return _dry_run_reply(ctx, plan(node_ctx.state, options))
-    outcome = None if request.dry_run else await ctx.commit(decide)
+            return await _dry_run(ctx, lambda state: plan(state, options))
+    outcome = None if request.dry_run else await ctx.commit(decide, is_slow=True)
     state = node_ctx.state
     record = running_operation(state) if outcome is None else state.operations.get(outcome.key)
     return r.PlanReply(
@@ -183,16 +184,17 @@ async def _begin_batch(
     )
 
 
-def _dry_run_reply(ctx: CallContext, planned: BatchPlan) -> r.PlanReply:
+async def _dry_run(ctx: CallContext, plan: Callable[[ClusterState], BatchPlan]) -> r.PlanReply:
     """Return the reply to a dry run. If another batch is running, warn instead of failing."""
-    state, (body, warnings) = ctx.node_ctx.state, planned
+    state, whole_state = ctx.node_ctx.state, ctx.node_ctx.state_machine.state
+    body, warnings = await compute_in_bulk(plan, state)
     operation = body.operation if isinstance(body, c.BeginPlan) else None
     blocking = active_batch(state)
     if isinstance(body, c.BeginPlan) and blocking is not None:
         ctx.authorizer.authorize_command(ctx.node_ctx, ctx.call, body)
         warnings = (*warnings, f"operation {blocking.id} ({blocking.kind}) must finish first")
     else:
-        ctx.dry_run(body)
+        ctx.dry_run(body, planned_on=whole_state)
     return r.PlanReply(
         operation=None if operation is None else operation_view(operation, state),
         changed=body is not None,
@@ -204,7 +206,7 @@ async def _batch_options(
     ctx: CallContext, request: BatchRequest, select_vms: VmSelector
 ) -> BatchOptions:
     """Collect the constraints for the migrations, including each VM's measurements."""
-    node_ctx, slots = ctx.node_ctx, asyncio.Semaphore(MEASURE_CONCURRENCY)
+    node_ctx = ctx.node_ctx
     measurements: dict[str, VmMeasurement] = {}
     forbidden: dict[str, frozenset[str]] = {}
     deadline_ms = 0
@@ -220,17 +222,20 @@ async def _batch_options(
         excluded_nodes=forbidden,
     )
 
-    async def measure(vm: VmRecord) -> None:
-        async with slots:
+    async def measure(remaining: Iterator[VmRecord]) -> None:
+        for vm in remaining:
             measurement = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
-        if measurement is not None:
-            measurements[vm.uuid] = to_vm_measurement(measurement)
+            if measurement is not None:
+                measurements[vm.uuid] = to_vm_measurement(measurement)
+            await asyncio.sleep(0)  # a measurement may return without suspending
 
     for _ in range(ROUNDS_MAX):
-        vms = [vm for vm in select_vms(node_ctx.state, options) if vm.uuid not in forbidden]
+        selected = await compute_in_bulk(select_vms, node_ctx.state, options)
+        vms = [vm for vm in selected if vm.uuid not in forbidden]
         if not vms:
             break
-        await asyncio.gather(*map(measure, vms))
+        remaining = iter(vms)
+        await asyncio.gather(*(paced(measure(remaining)) for _ in vms[:MEASURE_CONCURRENCY]))
         for vm in vms:
             forbidden[vm.uuid] = forbidden_targets(ctx, vm)
             await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop

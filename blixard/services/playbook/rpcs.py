@@ -5,8 +5,8 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.syntax import validate
 from blixard.model.syntax.rule import Rule
-from blixard.services.base.rpc import Rpc, bound
-from blixard.services.playbook.service import PlaybookService
+from blixard.services.base.rpc import Rpc
+from blixard.services.playbook.service import export_playbook
 from blixard.services.validation.fields import OWNER
 
 
@@ -20,7 +20,7 @@ _VM_NAMES = Rule(_check_vm_names, {"items": {"type": "string", **validate.VM_NAM
 RPCS = (
     Rpc(
         r.ExportPlaybookRequest,
-        bound(PlaybookService, lambda s: s.export_playbook),
+        export_playbook,
         {**OWNER, "vms": _VM_NAMES},
     ),
 )

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import compute_in_bulk
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.schema.methods import BY_KEY
@@ -34,36 +32,25 @@ _READ_METHODS = {
 }
 
 
-class PlaybookService:
-    """Writes one playbook at a time."""
+async def export_playbook(
+    ctx: CallContext, request: r.ExportPlaybookRequest
+) -> r.ExportPlaybookReply:
+    """Write a playbook from one version of the state."""
+    if error := _denial(ctx, "VmService/ListVms"):
+        record_denied(ctx.node_ctx, ctx.call, error)
+        raise error
+    denied = {
+        section for section in Section if any(_denial(ctx, key) for key in _READ_METHODS[section])
+    }
+    state, caller_tenants = ctx.node_ctx.state, ctx.call.principal.tenants
 
-    def __init__(self) -> None:
-        self._lock = asyncio.Lock()
+    def export() -> r.ExportPlaybookReply:
+        play = build_play(state, select(state, request, caller_tenants, denied))
+        return r.ExportPlaybookReply(
+            playbook=render(play), variables=play.variables, warnings=tuple(play.warnings)
+        )
 
-    async def export_playbook(
-        self, ctx: CallContext, request: r.ExportPlaybookRequest
-    ) -> r.ExportPlaybookReply:
-        """Write a playbook from one version of the state."""
-        if error := _denial(ctx, "VmService/ListVms"):
-            record_denied(ctx.node_ctx, ctx.call, error)
-            raise error
-        denied = {
-            section
-            for section in Section
-            if any(_denial(ctx, key) for key in _READ_METHODS[section])
-        }
-        state, caller_tenants = ctx.node_ctx.state, ctx.call.principal.tenants
-
-        def export() -> r.ExportPlaybookReply:
-            play = build_play(state, select(state, request, caller_tenants, denied))
-            return r.ExportPlaybookReply(
-                playbook=render(play), variables=play.variables, warnings=tuple(play.warnings)
-            )
-
-        # Thousands of VMs take seconds. Exports must neither stop the event loop for that long,
-        # nor occupy all threads.
-        async with self._lock:
-            return await in_thread(export)
+    return await compute_in_bulk(export)
 
 
 def _denial(ctx: CallContext, key: str) -> BlixardError | None:

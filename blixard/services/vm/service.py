@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -292,17 +293,7 @@ class VmService:
 
     async def list_vms(self, ctx: CallContext, request: r.ListVmsRequest) -> r.ListVmsReply:
         """List the VMs that match every filter, sorted by name."""
-        wanted_labels, state = request.labels.items(), ctx.node_ctx.state
-        matching = (
-            record
-            for record in state.vms_sorted()
-            if request.node in {"", record.node}
-            and request.tenant in {"", record.owner}
-            and wanted_labels <= record.spec.labels.items()
-        )
-        page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
-        vms = tuple(views.vm(record, state) for record in page)
-        return r.ListVmsReply(vms=vms, next_page_token=token)
+        return await compute(_vm_list, ctx.node_ctx.state, request)
 
     async def get_vm_status(self, ctx: CallContext, request: r.GetVmStatusRequest) -> r.VmReply:
         """Return a VM with its status."""
@@ -330,6 +321,20 @@ class VmService:
     ) -> AsyncIterator[r.DisplayChunk]:
         """Open an interactive session on the graphical display."""
         return display_session.relay_display(ctx, request)
+
+
+def _vm_list(state: ClusterState, request: r.ListVmsRequest) -> r.ListVmsReply:
+    wanted_labels = request.labels.items()
+    matching = (
+        record
+        for record in state.vms_sorted()
+        if request.node in {"", record.node}
+        and request.tenant in {"", record.owner}
+        and wanted_labels <= record.spec.labels.items()
+    )
+    page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
+    vms = tuple(views.vm(record, state) for record in page)
+    return r.ListVmsReply(vms=vms, next_page_token=token)
 
 
 def _desired_power(name: str, state: DesiredState, action: PowerAction | None = None) -> DesiredVm:

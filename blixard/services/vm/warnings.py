@@ -7,13 +7,13 @@ might never run at the same time.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.cloud_init import network, user_data
 from blixard.model import requests as r
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
@@ -76,7 +76,7 @@ async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> t
     spec = getattr(request, "spec", VmSpec())
     subject = _subject_vm(state, request, spec, vm)
     if spec.user_data or spec.network_config or subject.network_config:
-        return await asyncio.to_thread(_collect_warnings, state, request, spec, subject)
+        return await compute(_collect_warnings, state, request, spec, subject)
     # There is no text to parse, so the checks take less time than starting a thread would.
     return _collect_warnings(state, request, spec, subject)
 
