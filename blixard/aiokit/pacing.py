@@ -29,7 +29,7 @@ SWITCH_INTERVAL_SECONDS = 0.0002
 """For `sys.setswitchinterval`: how long the loop waits for the GIL while a thread computes.
 
 The loop releases the GIL in every system call. With Python's default of 5 ms, an iteration that
-writes to 200 sockets would take a second.
+writes to 200 sockets could take a second.
 """
 
 _WAKE_AT_ONCE = 32
