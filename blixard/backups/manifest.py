@@ -24,6 +24,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.model.formats.boot_state import STATE_MAX
 from blixard.model.image import ImageFormat
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.replicated.secret import Sealed
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import ID_PATTERN, VmBackup
@@ -40,6 +41,11 @@ UNWRITTEN = bytes(32)
 """Block list entry: the block comes from the base image, or is zeros if there is no image."""
 ZEROS = b"\xff" * 32
 """Block list entry: the block is all zeros."""
+LAYOUT_KEY = "layout"
+"""The key of the machine layout in `ManifestBody.spec`.
+
+An older version that shares the store would treat a body with an unknown field as damaged.
+"""
 
 _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _FILE = re.compile(rf"([a-z0-9-]{{1,63}})\.({_UUID})\.({ID_PATTERN})")
@@ -112,6 +118,18 @@ class ManifestBody(Value, frozen=True):
     variables: StoredContent
     tpm: StoredContent
     user_data_text: str | UnsetType = UNSET
+
+    def spec_fields(self) -> dict[str, Any]:
+        """Return the fields of the VmSpec."""
+        return {name: value for name, value in self.spec.items() if name != LAYOUT_KEY}
+
+    def layout(self) -> MachineLayout | None:
+        """Return the VM's machine layout, or None if the backup has none.
+
+        :raises msgspec.ValidationError: if a newer version has extended the layout.
+        """
+        saved = self.spec.get(LAYOUT_KEY)
+        return None if saved is None else msgspec.convert(saved, MachineLayout)
 
     def contents(self) -> Iterator[tuple[str, StoredContent]]:
         """Yield each stored disk or file with a description for messages."""

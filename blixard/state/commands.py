@@ -18,6 +18,7 @@ from blixard.model import vm_recovery as recovery
 from blixard.model.device import DEVICES_LEVEL
 from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.live_copy import LIVE_COPY_LEVEL
+from blixard.model.machine_layout import LAYOUT_LEVEL
 from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
@@ -34,6 +35,7 @@ from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
+from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
@@ -86,6 +88,7 @@ from blixard.state.vm import (
     handover,
     live_changes,
     lost_disks,
+    machine_layout,
     permits,
     retention,
     snapshots,
@@ -242,6 +245,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
         volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer
     ),
     c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
+    ReportLayout: CommandSpec(
+        machine_layout.report, "", check_proposer=permits.check_proposer, level=LAYOUT_LEVEL
+    ),
     ReportLiveChange: CommandSpec(
         live_changes.report, "", check_proposer=permits.check_proposer, level=LIVE_CHANGES_LEVEL
     ),

@@ -6,6 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.machine_layout import with_new_macs
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
@@ -46,4 +47,6 @@ def undeleted_record(state: ClusterState, body: UndeleteVm) -> VmRecord:
     undeleted = replace(
         vm, name=body.name, spec=spec, home=home, revision=vm.revision + 1, was_undeleted=True
     )
+    if vm.layout:
+        undeleted = replace(undeleted, layout=with_new_macs(vm.layout, vm.spec.nics, body.nics))
     return with_later_volumes(vm, undeleted) if vm.spec.disks else undeleted

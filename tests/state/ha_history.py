@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model.ha import FencedBy, HaMode, OnCrash
+from blixard.model.machine_layout import MachineLayout, root_ports
 from blixard.model.operation import OperationState
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import PlacementRules
@@ -17,6 +18,7 @@ from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.live_changes import ReportLiveChange
+from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import (
     EnrolmentRecord,
     MemberPaths,
@@ -74,6 +76,7 @@ def append_ha_commands(entries: list[bytes]) -> None:
     _failovers(log)
     _handovers(log)
     _live_changes(log)
+    _machine_layouts(log)
 
 
 def _admission(log: Log, member: MemberRecord) -> c.AdmitMember:
@@ -244,6 +247,15 @@ def _live_changes(log: Log) -> None:
     log.refuse(applied, "h2")
     log.accept(replace(applied, state=ChangeState.FAILED, reason="no bridge"), vm.node)
     log.accept(applied, vm.node)
+
+
+def _machine_layouts(log: Log) -> None:
+    vm = log.state.vms["stale"]
+    layout = MachineLayout(root_ports(2), {"rng": "02:00.0"}, {"data": "vdd"}, "pc-q35-7.2")
+    report = ReportLayout(vm.uuid, vm.config_revision, layout)
+    log.refuse(replace(report, config_revision=vm.config_revision - 1), vm.node)
+    log.refuse(report, "h2")
+    log.accept(report, vm.node)
 
 
 def _handovers(log: Log) -> None:

@@ -29,7 +29,7 @@ from blixard.model.drill import DrillResult
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
-from blixard.model.hardware import DiskBus, GuestOs
+from blixard.model.hardware import DiskBus, GuestOs, Video
 from blixard.model.image import ImageRules, ImageStreaming, Placing, SourceFile
 from blixard.model.network import NetworkSpec
 from blixard.model.operation import (
@@ -792,6 +792,7 @@ async def guest_identity(node: InProcessNode) -> None:
         smbios_uuid="6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c31",
         smbios_serial="SN-1",
         secure_boot_2023=True,
+        video=Video.NONE,
         disks=(DiskSpec("identity-data", 1, bus=DiskBus.SCSI),),
     )
     await node.wait("identity", WaitCondition.DEFINED)

@@ -42,6 +42,7 @@ from blixard.hypervisor.networks.table import ClusterNetworks
 from blixard.model.device import HostDevice
 from blixard.model.host_cpu import HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
+from blixard.model.machine_layout import MachineLayout
 
 __all__ = [
     "ACTIVE_STATES",
@@ -128,6 +129,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
     :param other_accelerator: the persistent definition was written for a different accelerator (KVM
         or TCG) than the backend now uses.
+    :param layout: the machine layout of the persistent definition; None if it is unknown.
     :param streaming: the root disk still reads its base image over NBD, or has not finished
         switching to the local copy of that image.
     :param has_disk_error: the guest is paused because a read or write of a disk has failed.
@@ -159,6 +161,7 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     cpu: RunningCpu | None = None
     leased: Mapping[str, str] = {}
     other_accelerator: bool = False
+    layout: MachineLayout | None = None
     streaming: bool = False
     has_disk_error: bool = False
 

@@ -14,6 +14,7 @@ from blixard.model.hardware import (
     NicModel,
     Video,
 )
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.platform import GuestCpu
 from blixard.model.vm import USER_NETWORK, Firmware, Graphics
 
@@ -122,7 +123,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param max_vcpus: the highest vCPU count that update() can reach by hot-plugging; 0 disables
         hot-plug.
     :param max_memory_mib: the highest memory size that update() can reach without a restart.
-    :param disks: volumes, in the order in which the guest sees them.
+    :param disks: volumes. Those that have no place yet get their places in this order.
     :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
     :param platform: the CPU baseline; None for the host's CPU and newest machine type.
     :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
@@ -133,6 +134,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param cpu_model: a named model or ``host``, which replaces the CPU of `platform`; '' for none.
     :param links_down: whether all NICs are unplugged, so that the guest sends and receives nothing.
     :param hardware_revision: see `blixard.model.hardware.TUNED_REVISION`.
+    :param layout: the places of the devices that an existing domain does not have yet. Its machine
+        type replaces that of `platform`.
     :param devices: the host's PCI and USB devices that the guest gets at its next boot.
     """
 
@@ -169,6 +172,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     cpu_model: str = ""
     links_down: bool = False
     hardware_revision: int = 0
+    layout: MachineLayout = MachineLayout()
     devices: tuple[DeviceAssignment, ...] = ()
 
     @property

@@ -189,4 +189,5 @@ class DefinitionCache:
             vcpus=vcpus,
             memory_kib=memory_kib,
             max_memory_kib=max_kib,
+            layout=None,  # The cached layout may belong to an older revision.
         )

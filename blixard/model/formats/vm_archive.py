@@ -8,7 +8,7 @@ An archive has exactly three regular files, in this order:
     the checksums of the other two files, in the format of sha256sum(1);
 ``vm.json``
     a :class:`Manifest`: the VM's spec without its image, CD-ROM images and user-data, plus the UEFI
-    variables and the TPM state, if the VM has them;
+    variables, the TPM state and the machine layout, if the VM has them;
 ``disk.qcow2`` or ``disk.raw``
     the root disk, as an image without a backing file.
 
@@ -26,6 +26,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats.boot_state import BootState, tpm_in
 from blixard.model.image import ImageFormat
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec
 
@@ -53,6 +54,7 @@ class Manifest(Value, frozen=True):
     spec: VmSpec
     created_at_ms: int = 0
     boot_state: BootState | msgspec.UnsetType = msgspec.UNSET
+    layout: MachineLayout | msgspec.UnsetType = msgspec.UNSET
 
 
 def header(name: str, size: int, at_ms: int) -> bytes:

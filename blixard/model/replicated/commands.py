@@ -58,6 +58,7 @@ from blixard.model.replicated.levels import *
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
+from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -703,6 +704,7 @@ Body = (
     | FinishLiveCopy
     | CancelLiveCopy
     | ReportLiveChange
+    | ReportLayout
     | CloneMade
     | ImportVm
     | NoteVmBackups

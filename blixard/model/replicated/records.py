@@ -24,6 +24,7 @@ from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer, RunningCpu
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
@@ -198,6 +199,9 @@ class VmRecord(Value, frozen=True):
 
     `live_copy` is set while the guest depends on the source of a live restore or a live import.
 
+    `layout` is the machine layout that the VM's node last reported, or that the VM was created
+    with. It is always UNSET before LAYOUT_LEVEL.
+
     `devices` are the host devices that are assigned to the VM on its node and on the target of its
     migration. Only `blixard.state.devices.assignments` writes this field and `releasing_devices`.
     """
@@ -257,6 +261,7 @@ class VmRecord(Value, frozen=True):
     recent_backups: tuple[RecentBackup, ...] | UnsetType = UNSET
     clone_target: str | UnsetType = UNSET
     live_copy: LiveCopy | UnsetType = UNSET
+    layout: MachineLayout | UnsetType = UNSET
     devices: tuple[DeviceAssignment, ...] | UnsetType = UNSET
     releasing_devices: ReleasingDevices | UnsetType = UNSET
 

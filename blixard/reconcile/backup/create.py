@@ -427,8 +427,9 @@ class _BackupJob:
         disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
         spec = replace(vm.spec, user_data="", disks=disks)
         discs = {"cdrom": vm.cdrom_sha256, "drivers": vm.drivers_sha256}
+        layout = {manifest.LAYOUT_KEY: msgspec.to_builtins(vm.layout)} if vm.layout else {}
         body = ManifestBody(
-            spec=msgspec.json.decode(msgspec.json.encode(stored_spec(spec))),
+            spec=msgspec.json.decode(msgspec.json.encode(stored_spec(spec))) | layout,
             user_data=vm.sealed_user_data or None,
             discs={drive: sha256 for drive, sha256 in discs.items() if sha256 is not UNSET},
             checkpoint=captured.checkpoint,

@@ -13,7 +13,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.vm.domain import build_domain, guest_platform
+from blixard.reconcile.vm.domain import build_domain, guest_layout, guest_platform
 from blixard.state.vm.lost_disks import needs_base_image
 
 
@@ -76,4 +76,5 @@ async def desired_domain(
             overlay=replace(domain.overlay, is_streamed=is_streamed),
             links_down=links_down,
             devices=devices,
+            layout=guest_layout(record, ports.state(), ports.node),
         )

@@ -19,6 +19,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
@@ -120,6 +121,12 @@ def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPla
         cpu=cpu,
         nic_boot_roms=platform.nic_boot_rom != NO_BOOT_ROM,
     )
+
+
+def guest_layout(record: VmRecord, state: ClusterState, node: str) -> MachineLayout:
+    """Return the VM's machine layout, without a machine type that `node` could not start."""
+    layout, host = record.layout or MachineLayout(), state.nodes.get(node)
+    return layout if host and layout.machine in host.machines else replace(layout, machine="")
 
 
 def _default_network_config(spec: VmSpec) -> str:

@@ -31,6 +31,7 @@ from blixard.reconcile.vm.disk_locks import as_lock_wait
 from blixard.reconcile.vm.disk_moves import DiskMover
 from blixard.reconcile.vm.image_wait import ImageWaiter
 from blixard.reconcile.vm.live_copy import advance_live_copy
+from blixard.reconcile.vm.machine_layout import report_layout
 from blixard.reconcile.vm.migration_files import finish_interrupted_work
 from blixard.reconcile.vm.plan import (
     PlannedStep,
@@ -75,6 +76,8 @@ AUTOSTART_WAIT_MESSAGE = (
 )
 
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
+_STEPS_REPORTING_LAYOUT = {Step.NOTHING, Step.UPDATE, Step.RELEASE}
+"""UPDATE is included because it repeats for as long as the guest holds on to a removed device."""
 
 
 class NextRound(NamedTuple):
@@ -249,6 +252,7 @@ class VmWorker:
             self._failed_revision = 0  # A disk may be back.
             return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
+            await report_layout(self._ports, record, observed)
             await self._report_after_failure(record, observed)
             await live_changes.report_result(self._ports, record, observed, self._failure)
             return NextRound()
@@ -273,6 +277,8 @@ class VmWorker:
             record, observed
         ):
             return NextRound(0.0)
+        if planned.step in _STEPS_REPORTING_LAYOUT:
+            await report_layout(self._ports, record, observed)
         if is_reverted(record, observed):
             await self._grow_volumes(record)
         if observed is not None and planned.step in {Step.NOTHING, Step.WAIT}:

@@ -28,6 +28,7 @@ from blixard.scheduler.placement.guest_cpu import (
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.machine_layout import has_own_machine_type
 
 FEATURES_SHOWN = 4
 
@@ -150,7 +151,7 @@ def requested_platform(
             "--raise'",
             field="platform",
         )
-    if record.platform == current.number:
+    if record.platform == current.number and not has_own_machine_type(state, record):
         return UNSET
     if why := platform_blocker(current, state.nodes[record.node]):
         raise BlixardError(

@@ -6,6 +6,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.machine_layout import with_new_macs, with_new_volumes
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.syntax import validate
@@ -54,6 +55,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else desired.user_data,
         tenant=desired.tenant or source.owner,
+        layout=source.layout or None,
     )
     draft = new_vm.draft_record(state, complete_request)
     # The clone is created on its source's node, because the disks are copied locally.
@@ -63,6 +65,9 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     vm = creation.body.vm
     if desired.from_snapshot and (reason := snapshot_clone_blocker(state, source, vm.spec.pool)):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="from_snapshot")
+    if vm.layout:
+        layout = with_new_volumes(vm.layout, {old: new for new, old in copies.items()})
+        vm = replace(vm, layout=with_new_macs(layout, source.spec.nics, vm.spec.nics))
     text = vm.spec.network_config
     if "network_config" not in desired.given:
         text = nics.replace_macs(text, source.spec.nics, vm.spec.nics)

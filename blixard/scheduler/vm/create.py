@@ -23,6 +23,7 @@ from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
+from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
@@ -144,6 +145,10 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     nics.check_nics(state, node, None, spec.nics)
     spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
     platform_number, first_platform = platform.platform_for_new_vm(state, node)
+    layout, layout_warnings = usable_layout(state, desired.layout)
+    warnings += layout_warnings
+    if platform_number and layout and layout.platform:
+        platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)
     platform.check_address_bits(state, spec, baseline, node)
     record = replace(
@@ -153,6 +158,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         cdrom_sha256=media.cdrom_sha256 or UNSET,
         drivers_sha256=media.drivers_sha256,
         platform=platform_number,
+        layout=layout,
         home=_home_node(state, desired),
         tenant=UNSET,  # The node that proposes the command sets the tenant.
     )

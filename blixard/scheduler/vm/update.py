@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
@@ -63,6 +64,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `explain`: report for each node why it was or was not chosen for a new VM.
     - `has_saved_spec`: the spec comes from a backup or an archive. The VM is then created even if
       the cluster cannot provide its high availability yet.
+    - `layout`: the machine layout of a new VM whose guest has run before.
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     """
 
@@ -85,6 +87,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     new_tenant: str = ""
     explain: bool = False
     has_saved_spec: bool = False
+    layout: MachineLayout | None = None
     add_labels: dict[str, str] = msgspec.field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
 

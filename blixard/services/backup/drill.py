@@ -28,6 +28,7 @@ from blixard.model.drill import (
     check_digests,
 )
 from blixard.model.errors import BlixardError, Code
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
@@ -36,6 +37,7 @@ from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, until_begun
 from blixard.scheduler.backup.drills import passed_result, temporary_spec
+from blixard.scheduler.vm.machine_layout import restored_layout
 from blixard.services.backup.operations import call_key, restore_record
 from blixard.services.backup.restore import decode_spec, write_and_commit
 from blixard.services.backup.restore_files import RestoreWriter
@@ -94,6 +96,11 @@ class _DrillPlan(RestorePlan):
         super().__init__(ctx, request, manifest, spec, None)
         self._origin = DrillOrigin(operation_id, origin.name, origin.labels)
         self._original_volumes = [disk.volume for disk in original.disks]
+        self._original_spec = original
+
+    def _saved_layout(self, state: ClusterState) -> MachineLayout | None:
+        layout = super()._saved_layout(state)
+        return layout and restored_layout(layout, self._original_spec, self.spec, None)
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         body = super().decide(state, stored)

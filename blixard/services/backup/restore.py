@@ -235,7 +235,8 @@ def decode_spec(manifest: Manifest) -> VmSpec:
     :raises CorruptDataError: if this version cannot use the spec.
     """
     try:
-        spec = msgspec.convert(manifest.body.spec, VmSpec)
+        spec = msgspec.convert(manifest.body.spec_fields(), VmSpec)
+        manifest.body.layout()
     except msgspec.ValidationError as error:
         raise CorruptDataError(
             f"contains a VM spec from a newer version: {shown(str(error))}"

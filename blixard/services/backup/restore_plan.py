@@ -10,6 +10,7 @@ from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
 from blixard.model.syntax import validate
@@ -23,6 +24,7 @@ from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
+from blixard.scheduler.vm.machine_layout import restored_layout, usable_layout
 from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.services.backup.access import check_may_act_for
 from blixard.services.base.context import CallContext
@@ -125,13 +127,19 @@ class RestorePlan:
         spec, device_warnings = omit_unavailable_devices(
             planning_state, spec, tenant=self._tenant, nodes=[self._ctx.node_ctx.node]
         )
-        create_command = plan_vm(planning_state, self._desired_vm(spec, image)).body
+        layout, layout_warnings = usable_layout(state, self._saved_layout(state))
+        desired = replace(self._desired_vm(spec, image), layout=layout or None)
+        create_command = plan_vm(planning_state, desired).body
         assert isinstance(create_command, c.CreateVm)
         spec = create_command.vm.spec
+        if layout:
+            same_vm = old if self.uuid == self.backup.uuid else None
+            layout = restored_layout(layout, self.spec, spec, same_vm)
         vm = replace(
             create_command.vm,
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
+            layout=layout,
             spec=replace(
                 spec,
                 disks=kept_disks or spec.disks,
@@ -152,7 +160,7 @@ class RestorePlan:
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
-        self.warnings += device_warnings
+        self.warnings += device_warnings + layout_warnings
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if old is not None:
@@ -176,6 +184,11 @@ class RestorePlan:
             ),
             platform=create_command.platform,
         )
+
+    def _saved_layout(self, state: ClusterState) -> MachineLayout | None:
+        """Return the backup's machine layout. For an older backup, its VM's is the best guess."""
+        source = state.vms.get(self.backup.uuid)
+        return self._body.layout() or (source.layout or None if source else None)
 
     def _fix_disk_pools(self, state: ClusterState, chosen: tuple[str, ...]) -> None:
         if not self.disk_pools:

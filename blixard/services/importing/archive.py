@@ -25,6 +25,7 @@ from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.vm import identity, nics
+from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.imports import rename_error_fields
@@ -85,7 +86,11 @@ async def _import_archive(
     spec, model_warnings = without_unavailable_models(state, spec)
     spec, device_warnings = omit_unavailable_devices(state, spec, tenant=tenant, nodes=nodes)
     warnings += group_warnings + model_warnings + device_warnings
-    registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
+    layout, layout_warnings = usable_layout(state, manifest.layout or None)
+    warnings += layout_warnings
+    registration = VmRegistration(
+        ctx, spec, request.power, original_nics=manifest.spec.nics, layout=layout or None
+    )
     if request.dry_run:
         return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)
     outcome = await registration.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)

@@ -186,6 +186,7 @@ def _archive_head(
         version=archive.VERSION,
         spec=spec,
         created_at_ms=now_ms,
+        layout=record.layout,
         boot_state=msgspec.UNSET if state == BootState() else state,
     )
     text = msgspec.json.format(msgspec.json.encode(manifest), indent=2) + b"\n"

@@ -14,6 +14,7 @@ from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import ImageFormat
+from blixard.model.machine_layout import MachineLayout, with_new_macs
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Outcome
 from blixard.model.syntax import validate
@@ -40,6 +41,8 @@ class VmRegistration:
     :param volumes: the names of the imported volumes, which must not exist yet.
     :param original_nics: the NICs for which the VM's cloud-init network-config was written. Their
         MAC addresses in that config are replaced with those of the new NICs.
+    :param layout: where the guest expects its devices. It refers to the MAC addresses of
+        `original_nics` if there are any, and otherwise to those of `spec`.
     :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
@@ -51,12 +54,14 @@ class VmRegistration:
         *,
         volumes: Sequence[str] = (),
         original_nics: Sequence[NicSpec] = (),
+        layout: MachineLayout | None = None,
     ) -> None:
         self._ctx, self._volumes, self._original_nics = ctx, volumes, original_nics
         given = given_fields(spec, ()) | {"nics"}
         validate.vm_spec(spec, given)
         self._desired = DesiredVm(
             has_saved_spec=True,
+            layout=layout,
             spec=spec,
             given=given | {"image"} | (conversion.EXPLICIT_FIELDS - {"vcpus", "memory_mib"}),
             state=DesiredState.STARTED if power is Power.RUNNING else DesiredState.STOPPED,
@@ -150,6 +155,8 @@ class VmRegistration:
             network_config=nics.replace_macs(spec.network_config, self._original_nics, spec.nics),
         )
         vm = replace(create_command.vm, spec=spec)
+        if vm.layout:
+            vm = replace(vm, layout=with_new_macs(vm.layout, self._original_nics, spec.nics))
         body = c.ImportVm(
             image=image, vm=vm, volumes=create_command.volumes, platform=create_command.platform
         )

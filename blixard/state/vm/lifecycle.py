@@ -44,6 +44,7 @@ from blixard.state.vm import (
     retention,
     tenant_transfer,
 )
+from blixard.state.vm.machine_layout import has_own_machine_type
 from blixard.state.vm.snapshots import volume_change_blocker, with_later_volumes
 from blixard.state.vm.volumes import attach_volumes
 
@@ -263,8 +264,10 @@ def _with_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: in
     """Return `new` with CPU baseline `number` (0 for none), which applies at the next start."""
     platform = number or UNSET
     platforms.check_exists(state, platform)
-    if platform == old.platform:
+    if platform == old.platform and not has_own_machine_type(state, old):
         return new
+    if new.layout:
+        new = replace(new, layout=replace(new.layout, machine="", platform=number))
     revision = old.config_revision + 1
     return replace(new, platform=platform, config_revision=revision, reboot_revision=UNSET)
 

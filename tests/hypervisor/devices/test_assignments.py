@@ -13,9 +13,11 @@ from blixard.hypervisor.devices.identity import check_assignments
 from blixard.hypervisor.fake.devices import simulated_devices
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml, read_definition
 from blixard.hypervisor.libvirt.xml.host_devices import read_assignments, set_usb_addresses
+from blixard.hypervisor.libvirt.xml.machine_layout import apply_layouts
 from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.model.device import DeviceAssignment, HostDevice
 from blixard.model.errors import BlixardError
+from blixard.model.machine_layout import MachineLayout, root_ports
 from tests.hypervisor.hosts import FakeHost
 from tests.hypervisor.values import example_domain
 
@@ -87,3 +89,15 @@ def test_setting_accepts_identical_devices_and_explains_its_format() -> None:
     assert len({device.address for device in simulated_devices(settings.vm.fake_devices)}) == 2
     with pytest.raises(ConfigError, match="pci:VENDOR:PRODUCT"):
         load(None, {}, {"vm.fake_devices": "10de:2236"})
+
+
+@pytest.mark.parametrize("assignments", [ASSIGNMENTS, ASSIGNMENTS[1:]])
+def test_a_device_keeps_its_port_when_another_class_is_removed(
+    assignments: tuple[DeviceAssignment, ...],
+) -> None:
+    root = from_xml(
+        domain_xml(example_domain(devices=assignments), Accelerator.KVM, CacheMode.NONE)
+    )
+    addresses = {"hostdev gpu 1 0": "06:00.0", "hostdev vf 1 0": "07:00.0"}
+    apply_layouts(root, MachineLayout(root_ports(7), addresses))
+    assert root.find("devices/interface[@type='hostdev']/address[@bus='0x7']") is not None

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.model import hardware
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel, Video
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Graphics, VmSpec, WaitCondition
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.vm.spec_checks import check_feature_level
@@ -112,3 +112,9 @@ async def test_hardware_fields_require_their_feature_level(node: InProcessNode) 
         with pytest.raises(BlixardError, match="feature level 11") as caught:
             check_feature_level(older, spec)
         assert caught.value.field == f"spec.{name}"
+
+
+async def test_a_vm_without_a_video_card_has_no_display(node: InProcessNode) -> None:
+    await node.apply(image="tiny", os=GuestOs.WINDOWS_10, memory_mib=256, video=Video.NONE)
+    assert node.vm("web1").spec.graphics is Graphics.NONE
+    assert (await refusal(node.apply(graphics=Graphics.VNC))).field == "spec.video"

@@ -19,6 +19,7 @@ from blixard.model.device import DeviceAssignment
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import BlixardError
 from blixard.model.live_copy import LiveCopyStatus
+from blixard.model.machine_layout import MachineLayout, root_ports
 from blixard.model.platform import Platform
 from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
@@ -104,6 +105,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "cloning": (Cloning(snapshot="s"), KEPT, REFUSED, REFUSED, REFUSED),
     "tenant": ("acme", KEPT, RESET, RESET, KEPT),  # The proposer then sets the caller's tenant.
     "platform": (7, KEPT, KEPT, KEPT, KEPT),
+    "layout": (MachineLayout(root_ports(1)), KEPT, RESET, KEPT, KEPT),
     "epoch": (7, NEW, KEPT, RESET, KEPT),
     "moving": ("m", RESET, REFUSED, REFUSED, RESET),
     "home": ("n3", KEPT, KEPT, RESET, KEPT),

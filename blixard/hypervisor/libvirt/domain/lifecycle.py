@@ -91,7 +91,8 @@ def define(
     old_reservations = {} if existing is None or existing.mark is None else existing.mark.addresses
     with translate_firmware_errors():
         connect.defineXMLFlags(
-            with_current_addresses(connect, xml, source_xml), libvirt.VIR_DOMAIN_DEFINE_VALIDATE
+            with_current_addresses(connect, xml, domain.layout, source_xml),
+            libvirt.VIR_DOMAIN_DEFINE_VALIDATE,
         )
     reservations = dhcp_reservations(domain.nics)
     update_reservations(

@@ -150,6 +150,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         leased=addresses.leased,
         other_accelerator=definitions.has_other_accelerator(definition),
         streaming=is_streaming,
+        layout=definition.layout,
         has_disk_error=libvirt_state == _PAUSED_BY_DISK_ERROR,
     )
 

@@ -23,8 +23,8 @@ from blixard.hypervisor.libvirt.connection.errors import (
 )
 from blixard.hypervisor.libvirt.networks.host import prepare
 from blixard.hypervisor.libvirt.networks.saved_nics import may_belong_to_tenant
-from blixard.hypervisor.libvirt.pci_addresses import assign_root_port
 from blixard.hypervisor.libvirt.xml.domain import Definition
+from blixard.hypervisor.libvirt.xml.machine_layout import place_hotplugged_nic, read_layout
 from blixard.hypervisor.libvirt.xml.nics import (
     BRIDGE,
     NETWORK,
@@ -220,7 +220,8 @@ def _needs_replacement(element: Element, new: NicDefinition, table: NetworkTable
 
 def _attach(running: Any, element: Element, table: NetworkTable) -> None:
     announce_mtu(element, table)
-    assign_root_port(element, from_xml(running.XMLDesc()))
+    planned = read_layout(from_xml(running.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
+    place_hotplugged_nic(element, from_xml(running.XMLDesc()), planned)
     try:
         running.attachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:

@@ -25,7 +25,9 @@ _VMX_FEATURE_PREFIX = "vmx-"
 
 def machine_type(domain: Domain) -> str:
     """Return the machine type. libvirt expands an unversioned type to the newest version."""
-    return MACHINE if domain.platform is None else domain.platform.machine
+    return domain.layout.machine or (
+        MACHINE if domain.platform is None else domain.platform.machine
+    )
 
 
 def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:

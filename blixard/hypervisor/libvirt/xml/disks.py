@@ -22,12 +22,12 @@ from blixard.model.syntax.validate import disk_serial
 
 CDROM, DRIVERS = "sda", "sdb"
 _ALIAS = "ua-volume-"  # libvirt preserves aliases that begin with "ua-"
-_TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
+TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
 
 
 def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
     """Add the volumes from vdc onwards. The root disk is vda, and the cloud-init seed is vdb."""
-    for target, disk in zip(_TARGETS, disks, strict=False):
+    for target, disk in zip(TARGETS, disks, strict=False):
         devices.append(disk_element(disk, target, cache, disk.bus or bus))
 
 
@@ -218,7 +218,7 @@ def target(disk: Element) -> str:
 def free_target(root: Element) -> str:
     """Return the first unused target name for a volume."""
     used = {target(disk) for disk in root.iterfind("devices/disk")}
-    return next(name for name in _TARGETS if name not in used)
+    return next(name for name in TARGETS if name not in used)
 
 
 def media_path(root: Element, drive: str = CDROM) -> str:

@@ -38,6 +38,7 @@ from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.host_devices import add_host_devices
 from blixard.hypervisor.libvirt.xml.identity import add_identity
 from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
+from blixard.hypervisor.libvirt.xml.machine_layout import read_layout
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
@@ -63,6 +64,7 @@ from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import BootDevice, DiskBus, GuestClock, Video
 from blixard.model.host_cpu import RunningCpu
+from blixard.model.machine_layout import MachineLayout
 
 MARK_PREFIX = "blixard"
 _MARK = f"{{{NAMESPACE}}}domain"
@@ -125,6 +127,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     addresses: Mapping[str, str] = {}
     accelerator: Accelerator | None = None
     tap_devices: tuple[str, ...] = ()
+    layout: MachineLayout | None = None
 
 
 def domain_xml(
@@ -202,6 +205,7 @@ def read_definition(xml: str) -> Definition | None:
     if element is None:
         return None
     mark = parse_mark(element.attrib)
+    machine = "" if (system := root.find("os/type")) is None else system.get("machine", "")
     return Definition(
         uuid=root.findtext("uuid", ""),
         name=root.findtext("name", ""),
@@ -215,7 +219,8 @@ def read_definition(xml: str) -> Definition | None:
         has_display=root.find("devices/graphics") is not None,
         **machine_xml.read_sizes(root),
         reverting=_revert_request_number(root),
-        machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
+        machine=machine,
+        layout=msgspec.structs.replace(read_layout(root), machine=machine, platform=mark.platform),
         platform=mark.platform,
         cpu_model=mark.cpu_model,
         cpu=cpu_xml.read_running_cpu(root),

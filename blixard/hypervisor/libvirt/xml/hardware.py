@@ -47,9 +47,16 @@ def add_controllers(devices: Element, domain: Domain) -> None:
     """Add the disk controllers. Call this after all disks have been added."""
     if devices.find("disk/target[@bus='scsi']") is not None:
         devices.append(scsi_controller(queues=domain.vcpus if domain.max_vcpus else 0))
+    add_sata_controllers(devices)
+
+
+def add_sata_controllers(devices: Element) -> None:
+    """Add the SATA controllers that the disks need and the definition lacks."""
     used = {int(address.get("controller", "0")) for address in devices.iterfind("disk/address")}
     # The first SATA controller is part of the machine.
     for index in range(1, max(used, default=0) + 1):
+        if devices.find(f"controller[@type='sata'][@index='{index}']") is not None:
+            continue
         sata = SubElement(devices, "controller", type="sata", index=str(index))
         slot = f"{_SATA_SLOT + index:#04x}"
         SubElement(sata, "address", type="pci", domain="0", bus="0", slot=slot, function="0")

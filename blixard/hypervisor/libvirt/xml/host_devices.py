@@ -39,6 +39,16 @@ def read_assignments(root: Element) -> tuple[DeviceAssignment, ...]:
     return msgspec.json.decode(text, type=tuple[DeviceAssignment, ...])
 
 
+def stable_names(root: Element) -> dict[str, str]:
+    """Map each device's alias to a name that the removal of another class does not change."""
+    classes, names = [], {}
+    for position, assignment in enumerate(read_assignments(root)):
+        classes.append(name := assignment.device_class)
+        for index in range(len(assignment.devices)):
+            names[_alias(position, index)] = f"{name} {classes.count(name)} {index}"
+    return names
+
+
 def set_usb_addresses(root: Element, find_numbers: Callable[[str], tuple[str, str]]) -> bool:
     """Write the USB devices' current bus and device numbers. Return whether there are any.
 
@@ -60,7 +70,11 @@ def _aliased(assignments: Sequence[DeviceAssignment]) -> Iterator[tuple[str, Hos
         adapters = [d for d in assignment.devices if d.is_network and d.physical_function]
         for index, device in enumerate(assignment.devices):
             mac = assignment.mac if device in adapters[:1] else ""
-            yield f"ua-device-{position}-{index}", device, mac
+            yield _alias(position, index), device, mac
+
+
+def _alias(position: int, index: int) -> str:
+    return f"ua-device-{position}-{index}"
 
 
 def _pci_element(device: HostDevice, mac: str) -> Element:

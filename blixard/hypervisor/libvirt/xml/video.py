@@ -9,16 +9,11 @@ from __future__ import annotations
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.libvirt.xml.machine_layout import set_address
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.model.hardware import Video
+from blixard.model.machine_layout import VIDEO_SLOT, PciAddress
 from blixard.model.vm import Graphics
-
-VIDEO_SLOT = 0x18
-"""The card's slot on the root bus, if the root ports begin at slot 1.
-
-libvirt would put the card into slot 1, and move every root port. UEFI boot entries and Windows
-identify a device by a path that includes the slot of its port.
-"""
 
 
 def add_video(devices: Element, domain: Domain) -> None:
@@ -26,7 +21,7 @@ def add_video(devices: Element, domain: Domain) -> None:
     video = SubElement(devices, "video")
     SubElement(video, "model", type=domain.video.value)
     if domain.video is Video.VGA and domain.graphics is Graphics.NONE:
-        _add_address(video)
+        set_address(video, PciAddress(0, VIDEO_SLOT))
 
 
 def add_missing_card(definition: Element) -> bool:
@@ -36,10 +31,5 @@ def add_missing_card(definition: Element) -> bool:
     if video is None or turned_off is not None:
         return False
     video[:] = [Element("model", type=Video.VGA.value)]
-    _add_address(video)
+    set_address(video, PciAddress(0, VIDEO_SLOT))
     return True
-
-
-def _add_address(video: Element) -> None:
-    slot = f"{VIDEO_SLOT:#04x}"
-    SubElement(video, "address", type="pci", domain="0", bus="0", slot=slot, function="0")

@@ -78,7 +78,7 @@
     </channel>
     <video>
       <model type="vga" />
-      <address type="pci" domain="0" bus="0" slot="0x18" function="0" />
+      <address type="pci" bus="0x0" slot="0x18" function="0x0" />
     </video>
     <memballoon model="virtio" />
     <rng model="virtio">

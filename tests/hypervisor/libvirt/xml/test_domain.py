@@ -94,7 +94,10 @@ def test_any_accepted_domain_fits_the_schema(schema, domain: Domain):
 @given(domain=domains())
 def test_definition_round_trips(domain: Domain):
     xml = domain_xml(domain, Accelerator.KVM, CacheMode.NONE, "node-7")
-    assert read_definition(xml) == Definition(
+    definition = read_definition(xml)
+    assert definition is not None
+    assert definition == Definition(
+        layout=definition.layout,  # Only libvirt completes the layout.
         uuid=domain.uuid,
         name=domain.name,
         revision=domain.revision,
