@@ -570,6 +570,10 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
             form="subnet",
         ),
     ] = "192.168.147.0/24"
+    isolated_bridges: Annotated[
+        tuple[str, ...],
+        _meta("Bridges whose uplink was removed on purpose. Their networks stay available."),
+    ] = ()
     forward_beyond_loopback: Annotated[
         bool, _meta("Allow port forwards to VMs on addresses that other hosts can reach.")
     ] = False

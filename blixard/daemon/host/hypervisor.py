@@ -9,6 +9,7 @@ from blixard.config.settings import Settings
 from blixard.daemon.host.accelerator import find_accelerator
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.networks.table import NetworkTable
+from blixard.hypervisor.networks.uplinks import UplinkMonitor
 from blixard.model.errors import BlixardError, Code
 
 
@@ -57,4 +58,7 @@ def configured_networks(settings: Settings) -> NetworkTable:
         bridges={name: network.bridge for name, network in settings.networks.items()},
         nat_name=settings.vm.nat_network,
         nat_subnet=settings.vm.nat_subnet,
+        uplinks=UplinkMonitor(
+            Path(settings.node.data_dir) / "uplinks", settings.vm.isolated_bridges
+        ),
     )

@@ -1,4 +1,4 @@
-"""Finds the networks that this host cannot provide, without changing the host."""
+"""Finds the networks that this host cannot provide, without changing its devices."""
 
 from __future__ import annotations
 
@@ -40,6 +40,8 @@ def unavailable_networks(table: NetworkTable) -> dict[str, str]:
                 problems[name] = _vxlan_problem(network.record, own_addresses(), devices())
         except BlixardError as error:
             problems[name] = error.message
+        if table.uplinks and (bridge := table.host_bridge(name)) and not problems[name]:
+            problems[name] = table.uplinks.problem(bridge)
     return {name: problem for name, problem in sorted(problems.items()) if problem}
 
 

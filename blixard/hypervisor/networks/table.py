@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from blixard.hypervisor.networks.security_policy import Enforcer
+from blixard.hypervisor.networks.uplinks import UplinkMonitor
 from blixard.model.network import NetworkRecord
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, USER_NETWORK
 
@@ -81,6 +82,7 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
         the first address, and guests get the others by DHCP.
     :param cluster: returns the current cluster networks, which take precedence over `bridges`.
     :param security_groups: filters the interfaces of the VMs that are in security groups.
+    :param uplinks: finds the host's bridges that have lost their uplink.
     """
 
     bridges: dict[str, str] = {}
@@ -88,6 +90,7 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
     nat_subnet: str = "192.168.147.0/24"
     cluster: Callable[[], ClusterNetworks] = ClusterNetworks
     security_groups: Enforcer = Enforcer()
+    uplinks: UplinkMonitor | None = None
 
     @property
     def names(self) -> tuple[str, ...]:
