@@ -40,6 +40,7 @@ class HostMonitor:
         self._stores = StoreMonitor(stores, settings.node.name)
         self._taps = TapLoop()
         self._probes = VxlanProbeLoop(settings.node.name, lambda: node.state)
+        self.awaits_probes = self._probes.is_settling
         self._doctor = DoctorLoop(
             DiagnosticsCollector(settings).run_doctor, settings.node.ignored_checks
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
@@ -187,6 +188,7 @@ class NodeRuntime:
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             host_observations=self._host_monitor.observations,
+            report_age_ms=self._report_age_ms,
             power_progress=ProgressExchange(peers.call_peer),
             cluster_ports=ClusterPorts(
                 membership=membership,
@@ -323,6 +325,12 @@ class NodeRuntime:
         if not self._is_witness:  # A witness cannot decrypt the secrets of a target.
             self._notification_loops.start()
         self._cluster_loops_started = True
+
+    def _report_age_ms(self) -> int:
+        if self.vm_loops is None or self._host_monitor.awaits_probes():
+            return 0
+        oldest = min(self.health_loop.reported_at, self.vm_loops.reported_at)
+        return int((time.monotonic() - oldest) * 1000) + 1 if oldest else 0
 
     def start_lease_loop(self) -> LeaseLoop:
         """Start the loop that renews this node's lease for high availability.

@@ -31,7 +31,7 @@ class Node(Value, frozen=True):
 
     `reason` explains why the node accepts no VMs. `silent_since_ms` is when the node became
     unreachable, or 0 if it is reachable. `faults` says why the node is unhealthy; an unhealthy
-    node gets no VMs.
+    node gets no VMs. `admitted_vms` names the VMs that the node's cordon does not apply to.
     """
 
     name: str = ""
@@ -49,6 +49,7 @@ class Node(Value, frozen=True):
     load: NodeLoad = NodeLoad()
     silent_since_ms: int = 0
     faults: tuple[str, ...] = ()
+    admitted_vms: tuple[str, ...] = ()
 
 
 class Token(Value, frozen=True):

@@ -101,12 +101,16 @@ class RoomRecord(Value, frozen=True):
     replica_disk: tuple[int, int] | UnsetType = UNSET
 
 
+ADMITTED_VMS_LEVEL = 22
+"""From this level on, a cordon can admit VMs."""
+
+
 class CordonRecord(Value, frozen=True):
     """A cordon: the node accepts no new VMs and starts none.
 
     `stopped` are the UUIDs of the VMs that were shut down because they could not migrate; they
     restart when the node is uncordoned. `operation` is the drain that cordoned the node; UNSET if
-    an operator cordoned the node directly.
+    an operator cordoned the node directly. `admitted_vms` names the VMs that are exempt.
     """
 
     node: str
@@ -115,6 +119,7 @@ class CordonRecord(Value, frozen=True):
     since_ms: int = 0
     stopped: tuple[str, ...] | UnsetType = UNSET
     operation: str | UnsetType = UNSET
+    admitted_vms: tuple[str, ...] | UnsetType = UNSET
 
 
 class NodeState(StrEnum):

@@ -354,8 +354,9 @@ def placement_rules_fields(
 
 
 def cordon_fields(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:
-    """Mark a cordon and return its reason."""
-    return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()))
+    """Mark a cordon and return its reason and the VMs that it admits."""
+    admitted = (f"admits={','.join(body.admitted_vms)}",) if body.admitted_vms else ()
+    return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()), *admitted)
 
 
 def uncordon_fields(

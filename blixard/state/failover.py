@@ -78,7 +78,7 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
     if is_automatic:
         automatic.check_loss(state, vm, replica)
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
-    cordoned = "" if overrides_cordon else cordon_message(state, body.node)
+    cordoned = "" if overrides_cordon else cordon_message(state, body.node, vm.name)
     if reason := unreachable_reason(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
     state = transfer_to_replica(

@@ -706,6 +706,7 @@ async def drains(node: InProcessNode) -> None:
     for proposer, body in (
         ("n1", c.CordonNode(node="never")),
         ("n1", c.CordonNode(node="n1", reason="a new kernel")),
+        ("n1", c.CordonNode(node="n1", admitted_vms=("canary",))),
         ("n1", c.CordonNode(node="n1")),
         ("n1", c.CreateVm(vm=new)),
         ("n1", c.UncordonNode(node="never")),

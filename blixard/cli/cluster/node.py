@@ -51,7 +51,17 @@ async def show(session: Session, name: Name) -> None:
 
 
 @command("node cordon")
-async def cordon(session: Session, names: Names, reason: Reason = "") -> None:
+async def cordon(
+    session: Session,
+    names: Names,
+    reason: Reason = "",
+    admit: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="VM", help="Exempt a VM from the cordon, to test the host. Repeatable."
+        ),
+    ] = None,
+) -> None:
     """Stop placing and starting VMs on nodes.
 
     Running guests are not affected. To migrate them away, use 'blixard node drain'.
@@ -62,7 +72,7 @@ async def cordon(session: Session, names: Names, reason: Reason = "") -> None:
     await _require_nodes(session, names)
     for name in names:
         session.member = name
-        reply = await session.client.cordon_node(name, reason=reason)
+        reply = await session.client.cordon_node(name, reason=reason, admitted_vms=admit or ())
         if reply.node is not None:
             session.show_result(reply.node, state_line(reply.node))
 

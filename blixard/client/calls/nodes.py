@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
 from blixard.model.operation import Unmovable
@@ -14,12 +16,15 @@ class NodeCalls(Calls):
     `wait_operation` or `follow_operation`, and cancel it with `cancel_operation`.
     """
 
-    async def cordon_node(self, name: str, *, reason: str = "") -> r.NodeReply:
+    async def cordon_node(
+        self, name: str, *, reason: str = "", admitted_vms: Sequence[str] = ()
+    ) -> r.NodeReply:
         """Cordon a node, so that no VM is placed or started on the node.
 
-        `reason` is free text for operators.
+        `reason` is free text for operators. `admitted_vms` names the VMs that are exempt.
         """
-        return await self._unary(r.CordonNodeRequest(name=name, reason=reason), r.NodeReply)
+        request = r.CordonNodeRequest(name=name, reason=reason, admitted_vms=tuple(admitted_vms))
+        return await self._unary(request, r.NodeReply)
 
     async def uncordon_node(self, name: str) -> r.NodeReply:
         """Uncordon a node, and restart the VMs that its drain shut down.

@@ -248,6 +248,11 @@ class VmLoops:
         self._nat.start()
         self._replication_target.start()
 
+    @property
+    def reported_at(self) -> float:
+        """The monotonic time since which the pools and devices have been reported, or 0."""
+        return min(self._pools.reported_at, self._devices.reported_at)
+
     def _wake_vm(self, uuid: str) -> None:
         self._vms.wake(uuid, urgent=True)
 

@@ -54,6 +54,11 @@ class VxlanProber:
         self._rounds = Counter[_Path]()
         self._misses = Counter[tuple[_Path, int]]()
 
+    @property
+    def is_settling(self) -> bool:
+        """Whether a peer is being probed, and has no result yet."""
+        return any(rounds < SETTLING_ROUNDS for rounds in self._rounds.values())
+
     def run_round(self, own_host: str, peers: Mapping[str, Peer]) -> dict[str, int]:
         """Exchange probes, and return the value of `NodeObservations.vxlan_lost_mtus`. Blocking.
 

@@ -627,6 +627,7 @@ class CordonNode(Value, frozen=True, tag="cordon_node"):
 
     node: str
     reason: str = ""
+    admitted_vms: tuple[str, ...] | UnsetType = UNSET
 
 
 class UncordonNode(Value, frozen=True, tag="uncordon_node"):

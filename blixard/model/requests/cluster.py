@@ -41,11 +41,16 @@ class HealthCheckRequest(Value, frozen=True):
 
 
 class HealthCheckReply(Value, frozen=True):
-    """`now_ms` is the node's clock, as Unix time in milliseconds."""
+    """`now_ms` is the node's clock, as Unix time in milliseconds.
+
+    What the cluster shows about the node's networks, pools and devices was checked within the last
+    `report_age_ms`. The value is 0 on a witness, and while a check has no result yet.
+    """
 
     healthy: bool = False
     message: str = ""
     now_ms: int = 0
+    report_age_ms: int = 0
 
 
 class ListNodesRequest(Value, frozen=True):

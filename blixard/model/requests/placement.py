@@ -33,10 +33,14 @@ class PlacementRulesReply(Value, frozen=True):
 
 
 class CordonNodeRequest(Value, frozen=True):
-    """`reason` is free text for operators."""
+    """`reason` is free text for operators.
+
+    `admitted_vms` names the VMs that the cordon does not apply to. If empty, the names are kept.
+    """
 
     name: str = ""
     reason: str = ""
+    admitted_vms: tuple[str, ...] = ()
 
 
 class UncordonNodeRequest(Value, frozen=True):

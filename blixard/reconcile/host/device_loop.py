@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 import structlog
@@ -19,17 +20,19 @@ _log = structlog.get_logger(__name__)
 INTERVAL_SECONDS = 10.0
 
 
-async def report_devices(ports: ReconcilePorts) -> None:
-    """Report the host's devices if they have changed. A failure is only logged."""
+async def report_devices(ports: ReconcilePorts) -> bool:
+    """Report the host's devices if they have changed. Log a failure, and return False for it."""
     state = ports.state()
     if state.level < DEVICES_LEVEL or ports.node not in state.nodes:
-        return
+        return True
     try:
         devices = await ports.backend.host_devices()
         if devices != ports.state().devices.get(ports.node, ()):
             await ports.propose(ReportDevices(devices=devices))
     except BlixardError as error:
         _log.info("failed to report the host's devices", error=str(error))
+        return False
+    return True
 
 
 class DeviceLoop:
@@ -41,6 +44,8 @@ class DeviceLoop:
         self._ports = ports
         self._on_failure = on_failure
         self._tasks: list[asyncio.Task[None]] = []
+        self.reported_at = 0.0
+        """The monotonic time at which the last check began whose result the cluster has, or 0."""
 
     def start(self) -> None:
         """Start the loop."""
@@ -52,5 +57,7 @@ class DeviceLoop:
 
     async def _run(self) -> None:
         while True:
-            await report_devices(self._ports)
+            started_at = time.monotonic()
+            if await report_devices(self._ports):
+                self.reported_at = started_at
             await asyncio.sleep(INTERVAL_SECONDS)

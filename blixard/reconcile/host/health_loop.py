@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -103,6 +104,9 @@ class HealthLoop:
         self._tasks: list[asyncio.Task[None]] = []
         self._networks_changed = asyncio.Event()
         self._networks: dict[str, str] | None = None
+        self._networks_checked_at = 0.0
+        self.reported_at = 0.0
+        """The monotonic time at which the last check began whose result the cluster has, or 0."""
         self._wakeup = asyncio.Event()
         self._backend: Backend | None = None
         self._disk_errors: Callable[[], tuple[str, ...]] = tuple
@@ -140,10 +144,12 @@ class HealthLoop:
         while True:
             await wait_for_event(self._wakeup, INTERVAL_SECONDS)
             self._wakeup.clear()
+            checked_at = self._networks_checked_at  # the oldest part of the report
             health = await self._check()
             self._ports.on_check(health)
             try:
                 await self._report(health)
+                self.reported_at = checked_at
             except BlixardError as error:
                 _log.info("failed to report the node's health", error=str(error))
 
@@ -164,7 +170,9 @@ class HealthLoop:
             # Notice a repair at once, because an outdated report makes the cluster refuse VMs.
             with watch_links(changed.set) if self._networks else nullcontext():
                 changed.clear()
+                started_at = time.monotonic()
                 found = await self._backend.unavailable_networks() if self._backend else None
+                self._networks_checked_at = 0.0 if found is None else started_at
                 if found == self._networks:
                     await wait_for_event(changed, NETWORK_INTERVAL_SECONDS)
                 else:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -83,6 +84,14 @@ class PoolLoop:
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
         self._pools: dict[str, _PoolTasks] = {}
+        self._reported_at: dict[str, float] = {}
+
+    @property
+    def reported_at(self) -> float:
+        """The monotonic time since which every pool has been examined and reported, or 0."""
+        pools = self._ports.state().pools.values()
+        local = (pool.id for pool in pools if pool.spec.includes(self._ports.node))
+        return min((self._reported_at.get(key, 0.0) for key in local), default=time.monotonic())
 
     def start(self) -> None:
         """Start the loop."""
@@ -99,6 +108,7 @@ class PoolLoop:
             local = {p.id: p for p in ports.state().pools.values() if p.spec.includes(ports.node)}
             for pool_id in self._pools.keys() - local.keys():
                 await cancel_and_wait_all(self._pools.pop(pool_id).tasks)
+                self._reported_at.pop(pool_id, None)
             for pool_id, pool in local.items():
                 if pool_id not in self._pools:
                     self._pools[pool_id] = self._start_tasks(pool)
@@ -148,8 +158,10 @@ class PoolLoop:
         try:
             while pool := self._ports.state().pools.get(name):
                 driver = self._ports.pools.drivers.of_network_pool(pool.spec)
+                started_at = time.monotonic()
                 try:
                     await self._report(pool, await driver.examine(pool, self._ports.node))
+                    self._reported_at[pool.id] = started_at
                 except BlixardError as error:
                     _log.info("failed to report a pool", pool=name, error=str(error))
                 await asyncio.sleep(INTERVAL_SECONDS)
@@ -166,6 +178,7 @@ class PoolLoop:
         if (pool := ports.state().pools.get(name)) is None:
             return False
         token, root, seen = _token(pool, node), root_of(pool, node), tuple[str, ...]()
+        started_at = time.monotonic()
         try:
             await ports.pools.notice_remount(pool)
             if not token:
@@ -190,7 +203,9 @@ class PoolLoop:
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))
             tester.repeat()
-        return await self._report(pool, report, seen)
+        is_usable = await self._report(pool, report, seen)
+        self._reported_at[pool.id] = started_at
+        return is_usable
 
     async def _report(
         self, pool: PoolRecord, report: PoolReport, seen: tuple[str, ...] = ()

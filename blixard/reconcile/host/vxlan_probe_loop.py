@@ -54,6 +54,10 @@ class VxlanProbeLoop:
         """Return the value of `NodeObservations.vxlan_lost_mtus`."""
         return self._lost_mtus if time.monotonic() < self._valid_until else {}
 
+    def is_settling(self) -> bool:
+        """Return whether probes go out whose results `lost_mtus` still lacks."""
+        return self._prober.is_settling and time.monotonic() < self._valid_until
+
     async def run(self) -> None:
         """Run until cancelled."""
         while True:

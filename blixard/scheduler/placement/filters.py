@@ -154,7 +154,7 @@ def constraint_objections(
 ) -> Iterator[Objection]:
     """Yield the objections to a node that do not concern its capacity."""
     for why in (
-        cordon_message(state, node),
+        cordon_message(state, node, vm.name),
         unreachable_reason(state, node)
         or unhealthy_reason(state, node)
         or shutdown_reason(state, node),

@@ -76,6 +76,8 @@ class NodeContext:
     latest_load: LatestLoad = field(default_factory=LatestLoad)
     host_observations: Callable[[], NodeObservations] = NodeObservations
     """Returns the latest results of the periodic checks of this host."""
+    report_age_ms: Callable[[], int] = int
+    """Returns the value of `HealthCheckReply.report_age_ms`."""
     power_progress: ProgressExchange
 
     cluster_ports: ClusterPorts

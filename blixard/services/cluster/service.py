@@ -51,7 +51,10 @@ class ClusterService:
         """Report whether this node is ready, with the reason if it is not."""
         reason = self._readiness()
         return r.HealthCheckReply(
-            healthy=not reason, message=reason or "serving", now_ms=ctx.node_ctx.clocks.own_ms()
+            healthy=not reason,
+            message=reason or "serving",
+            now_ms=ctx.node_ctx.clocks.own_ms(),
+            report_age_ms=ctx.node_ctx.report_age_ms(),
         )
 
     async def list_nodes(self, ctx: CallContext, request: r.ListNodesRequest) -> r.ListNodesReply:

@@ -58,8 +58,10 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
         old = state.cordons.get(request.name)
-        same = old is not None and request.reason in {"", old.reason}
-        body = None if same else c.CordonNode(node=request.name, reason=request.reason)
+        admitted = tuple(sorted(set(request.admitted_vms))) or UNSET
+        if old and request.reason in {"", old.reason} and admitted in {UNSET, old.admitted_vms}:
+            return Decision(body=None)
+        body = c.CordonNode(node=request.name, reason=request.reason, admitted_vms=admitted)
         return Decision(body=body)
 
     changed = await ctx.commit(decide) is not None

@@ -11,6 +11,7 @@ from blixard.scheduler.drain.batch import CONCURRENCY_MAX
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
 from blixard.services.migration import balancing, drain, estimate, operations
+from blixard.services.usage.rpcs import VM_NAMES
 from blixard.services.validation.fields import (
     DAY_SECONDS,
     NAME,
@@ -46,7 +47,7 @@ RPCS = (
     Rpc(
         r.CordonNodeRequest,
         drain.cordon_node,
-        {**NAME, "reason": line(REASON_MAX)},
+        {**NAME, "reason": line(REASON_MAX), "admitted_vms": VM_NAMES},
         level=c.PLACEMENT_LEVEL,
     ),
     Rpc(r.UncordonNodeRequest, drain.uncordon_node, NAME, level=c.PLACEMENT_LEVEL),

@@ -28,7 +28,7 @@ def _check_subject(request: r.GetUsageRequest) -> None:
         raise invalid("vm_name", "missing: the name of a VM, or a node in the field node")
 
 
-_VM_NAMES = Rule(_check_vm_names, {"maxItems": VM_NAMES_MAX, "items": dict(VM_NAME.keywords)})
+VM_NAMES = Rule(_check_vm_names, {"maxItems": VM_NAMES_MAX, "items": dict(VM_NAME.keywords)})
 
 RPCS = (
     Rpc(
@@ -40,7 +40,7 @@ RPCS = (
     Rpc(
         r.ListUsageRequest,
         bound(UsageService, lambda service: service.list_usage),
-        {"vm_names": _VM_NAMES, **NODE, **OWNER},
+        {"vm_names": VM_NAMES, **NODE, **OWNER},
     ),
     Rpc(r.GetLocalUsageRequest, local.get_local_usage),
     Rpc(r.ListLocalUsageRequest, local.list_local_usage),

@@ -20,7 +20,7 @@ from blixard.model.list_edits import LIST_EDITS_LEVEL
 from blixard.model.live_copy import LIVE_COPY_LEVEL
 from blixard.model.network import GATEWAY_FIELDS, GATEWAY_LEVEL, NetworkSpec
 from blixard.model.notification import WEBHOOK_FORMATS_LEVEL, NotificationTargetSpec
-from blixard.model.placement import PlacementRules
+from blixard.model.placement import ADMITTED_VMS_LEVEL, PlacementRules
 from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import LOCK_RELEASE_LEVEL
@@ -43,6 +43,7 @@ MULTILINE_DESCRIPTION_LEVEL = 19
 """An older node would refuse to restore or import a VM whose description has several lines."""
 
 _FIELD_LEVELS = {
+    "admitted_vms": ADMITTED_VMS_LEVEL,
     "platform": c.PLATFORM_LEVEL,
     "checksum": c.SOURCE_LEVEL,
     "new_tenant": c.TEAMS_LEVEL,

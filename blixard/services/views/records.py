@@ -363,6 +363,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         networks=working_networks_on(state, record),
         state=node_state(state, record.name),
         reason="" if cordon is None else cordon.reason,
+        admitted_vms=() if cordon is None else cordon.admitted_vms or (),
         load=node_capacity(state, record.name),
         silent_since_ms=unreachable_since(state, record.name),
         faults=tuple(fault.reason for fault in host_faults(state, record.name)),

@@ -125,7 +125,7 @@ def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
         return f"there is no node {target}"
     if target == vm.node:
         return f"VM {vm.name} is already on node {target}"
-    if reason := cordons.cordon_message(state, target):
+    if reason := cordons.cordon_message(state, target, vm.name):
         return reason
     if reason := pools.node_blocker(state, vm, target):
         return reason

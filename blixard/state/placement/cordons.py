@@ -40,7 +40,11 @@ def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> RuleR
             since_ms=state.clock_ms,
         )
     else:
-        new = replace(old, reason=body.reason or old.reason, operation=UNSET)
+        # Admitting test guests does not turn the cordon of a drain into an explicit cordon.
+        operation = old.operation if body.admitted_vms else UNSET
+        new = replace(old, reason=body.reason or old.reason, operation=operation)
+    if body.admitted_vms:
+        new = replace(new, admitted_vms=body.admitted_vms)
     return replace(state, cordons=state.cordons.insert(body.node, new)), body.node
 
 
@@ -60,18 +64,22 @@ def cordon_blocker(state: ClusterState, body: c.Body | None) -> str:
     """Return why a cordon blocks the command, or '' if none does."""
     match body:
         case c.CreateVm() | c.ImportVm():
-            return cordon_message(state, body.vm.node)
+            return cordon_message(state, body.vm.node, body.vm.name)
         case c.ChangeVm() | c.RevertVm() if body.power not in {None, Power.STOPPED}:
             vm = state.vms.get(body.uuid)
-            if vm is not None and not is_on(vm) and (why := cordon_message(state, vm.node)):
+            if (
+                vm is not None
+                and not is_on(vm)
+                and (why := cordon_message(state, vm.node, vm.name))
+            ):
                 return f"VM {vm.name} is off, and {why}"
     return ""
 
 
-def cordon_message(state: ClusterState, node: str) -> str:
-    """Return a message if the node is cordoned, or else ''."""
+def cordon_message(state: ClusterState, node: str, vm_name: str = "") -> str:
+    """Return a message if the node has a cordon that does not admit the VM, or else ''."""
     record = state.cordons.get(node)
-    if record is None:
+    if record is None or vm_name in (record.admitted_vms or ()):
         return ""
     because = f" ({record.reason})" if record.reason else ""
     return (

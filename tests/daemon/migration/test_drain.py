@@ -69,6 +69,22 @@ async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
     assert await run_cli("node", "return", "node1") == ["no VM needs to return to node1"]
 
 
+async def test_a_cordon_admits_only_the_named_vms(client: AsyncClient) -> None:
+    assert (await client.cordon_node("node2", admitted_vms=["web1", "new"])).changed
+    assert not (await client.cordon_node("node2", admitted_vms=["new", "web1"])).changed
+    spec = VmSpec(name="new", image="tiny:1", memory_mib=64)
+    await client.create_vm(spec, power=Power.RUNNING, on_node="node2")
+    await client.wait_vm("new", [WaitCondition.RUNNING])
+    await client.wait_operation((await client.migrate_vm("web1", "node2")).id, timeout_seconds=60)
+    assert (await client.vm("web1")).node == "node2"
+    with pytest.raises(BlixardError, match="cordoned"):
+        await client.migrate_vm("web2", "node2")
+
+    await client.uncordon_node("node2")
+    node = (await client.cordon_node("node2")).node
+    assert node is not None and not node.admitted_vms
+
+
 async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:
     started = await client.drain_node("node1", at_once=1)
     again = await client.drain_node("node1")
