@@ -293,6 +293,13 @@ awx_surveys:
       default: 1
       min: 1
       max: 100
+    - variable: blixard_canary
+      question_name: Canary
+      question_description: Test each updated host with small temporary guests, before VMs return to it.
+      type: multiplechoice
+      required: false
+      default: "yes"
+      choices: ["yes", "no"]
     - *unmovable
     - *return
 

@@ -29,6 +29,7 @@ class SmallCluster:
         self.leader = names[-1]
         self.unreachable: set[str] = set()
         self.vms: dict[str, dict[str, Any]] = {}
+        self.problems: Callable[[], list[dict[str, str]]] = list
         self.unmovable: dict[str, str] = {}
         self.calls: list[tuple[str, str]] = []
         self.operations: list[dict[str, Any]] = []
@@ -41,7 +42,17 @@ class SmallCluster:
             "NodeService/DrainNode": self._drain,
             "NodeService/ReturnVms": self._return,
             "MemberService/ListMembers": self._members,
-            "ClusterService/HealthCheck": lambda _: {"healthy": True, "message": "serving"},
+            "ClusterService/HealthCheck": lambda _: {
+                "healthy": True,
+                "message": "serving",
+                "report_age_ms": 1,
+            },
+            "ProblemService/ListProblems": lambda _: {"problems": self.problems(), "omitted": {}},
+            "NetworkService/ListNetworks": lambda _: {"networks": []},
+            "PoolService/ListPools": lambda _: {"pools": []},
+            "VmService/ListVmBackupStores": lambda _: {"stores": []},
+            "ClusterService/GetHaStatus": lambda _: {"nodes": []},
+            "DeviceService/ListDevices": lambda _: {"devices": []},
             "VmService/ListVms": self._vms,
             "OperationService/ListOperations": lambda _: {"operations": []},
             "OperationService/GetOperation": self._operation,

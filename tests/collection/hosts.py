@@ -83,6 +83,8 @@ class Hosts:
             "blixard_boot_time_command": "cat {{ here }}/boot",
             "blixard_steering_host": "elsewhere",  # otherwise every host counts as the controller
             "blixard_migrate_outdated": False,  # the hosts share this machine's QEMU processes
+            "blixard_baseline_directory": "{{ here }}",
+            "blixard_doctor_command": [],
             "blixard_guests_command": ["cat", "{{ here }}/guests"],
         }
         group = {"blixard": {"hosts": inventory, "vars": shared}}

@@ -121,6 +121,23 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
 
 
 @pytest.mark.long
+def test_no_further_host_is_changed_while_a_replica_has_not_recovered(
+    cluster: SmallCluster, hosts: Hosts
+) -> None:
+    lagging = {"kind": "replication_lagging", "subject": "vm/db1", "node": "node3"}
+    lagging |= {"summary": "VM db1 has too few current replicas", "detail": "", "remedy": ""}
+    cluster.problems = lambda: [lagging] if hosts.reboots else []
+    hosts.need_reboot(["node2"])
+    for _ in range(2):
+        code, done = hosts.run(blixard_recovery_timeout=1)
+        assert code != 0 and lagging["summary"] in done, done
+        assert hosts.reboots == ["node2"]
+        assert cluster.nodes["node2"]["state"] == "active"
+        assert "The node is active again" in done
+        hosts.need_reboot(["node1"])
+
+
+@pytest.mark.long
 def test_guests_in_an_outdated_qemu_migrate_without_a_reboot(
     cluster: SmallCluster, hosts: Hosts
 ) -> None:

@@ -41,7 +41,7 @@ HARMLESS = {
     "IMAGE_EXPORT": "version",
     "MEMBER": "role",
     "NETWORK": "subnet mtu bridge trunk",
-    "NODE": "reason",
+    "NODE": "reason admitted_vms",
     "NODE_INFO": "usage",
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers "
     "public_headers min_severity smtp_port smtp_security format routing_key",
@@ -83,6 +83,7 @@ SAFE_DEFAULTS = (
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
+    "accept findings scope "
     "end_wait release with_backups with_offsite"
 )
 """The names of the options whose default neither grants access nor destroys data."""
@@ -98,6 +99,7 @@ REFUSED = {
     "DELETED_VM": "uuid",
     "DEVICE_CLASS": "addresses serials",
     "NETWORK": "tenant vlan gateway_deny",
+    "NODE_HEALTH_INFO": "baseline",
     "OFFSITE_COPY": "lock_days",
     "POOL": "tenant",
     "SECURITY_GROUP": "egress ingress.protocol ingress.ports ingress.address ingress.label "

@@ -293,7 +293,8 @@ async def test_the_rolling_migration_is_planned_then_run(
     assert "node1: nothing to do" in lines and '"node1: nothing to do",' in plan.output
     assert hosts.reboots == []
 
-    done = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration")
+    # Fake guests cannot run the commands of the canary.
+    done = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration", blixard_canary="no")
     report = done.stats["artifact_data"]["blixard_rolling"]
     assert [item["node"] for item in report if item["rebooted"]] == hosts.reboots == ["node2"]
     assert await running(client) == homes

@@ -27,6 +27,7 @@ action_groups:
     - blixard_network
     - blixard_network_info
     - blixard_node
+    - blixard_node_health_info
     - blixard_node_info
     - blixard_notification_target
     - blixard_old_disk
@@ -117,6 +118,8 @@ plugin_routing:
       redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
+    node_health_info:
+      redirect: blixard.core.blixard_node_health_info
     node_info:
       redirect: blixard.core.blixard_node_info
     notification_target:
@@ -242,6 +245,8 @@ plugin_routing:
       redirect: blixard.core.blixard_network_info
     node:
       redirect: blixard.core.blixard_node
+    node_health_info:
+      redirect: blixard.core.blixard_node_health_info
     node_info:
       redirect: blixard.core.blixard_node_info
     notification_target:

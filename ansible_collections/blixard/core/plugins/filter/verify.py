@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from ansible_collections.blixard.core.plugins.plugin_utils import _verify_plan, _verify_report
+from ansible_collections.blixard.core.plugins.plugin_utils import _verify_canary, _verify_plan, _verify_report
 
 
 class FilterModule:
@@ -14,5 +14,7 @@ class FilterModule:
         return {
             "verify_plan": _verify_plan.plan,
             "verify_fencing_obstacles": _verify_plan.fencing_obstacles,
+            "verify_canary_plan": _verify_canary.plan,
+            "verify_canary_verdict": _verify_canary.verdict,
             "verify_report": _verify_report.report,
         }

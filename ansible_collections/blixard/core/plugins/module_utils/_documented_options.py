@@ -281,6 +281,7 @@ MODULES = {
         'name': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'default': 'active', 'choices': ['active', 'cordoned', 'drained']},
         'reason': {'type': 'str'},
+        'admitted_vms': {'type': 'list', 'elements': 'str'},
         'unmovable': {'type': 'str', 'default': 'refuse', 'choices': ['refuse', 'shut_down', 'leave']},
         'all_vms': {'type': 'bool', 'default': False},
         'return_vms': {'type': 'str', 'default': 'none', 'choices': ['none', 'pinned', 'all']},
@@ -289,6 +290,14 @@ MODULES = {
         'deadline': {'type': 'float', 'default': 0.0},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 604800.0},
+    },
+    'blixard_node_health_info': {
+        'name': {'type': 'str', 'required': True},
+        'baseline': {'type': 'dict'},
+        'scope': {'type': 'str', 'default': 'host', 'choices': ['host', 'protection']},
+        'findings': {'type': 'list', 'elements': 'dict', 'default': []},
+        'accept': {'type': 'list', 'elements': 'str', 'default': []},
+        'wait_timeout': {'type': 'float', 'default': 300.0},
     },
     'blixard_node_info': {
         'name': {'type': 'str'},

@@ -45,14 +45,18 @@ def _get_node(client, name):
 
 def _cordon(client, params, check_mode, node):
     name, reason = params["name"], params["reason"]
-    if node["state"] != "active" and reason in (None, node["reason"]):
+    request = {"name": name, "reason": reason or ""}
+    admitted = sorted(set(params["admitted_vms"] or ()))
+    if admitted and admitted != node.get("admitted_vms"):  # older daemons lack this field
+        request["admitted_vms"] = admitted
+    elif node["state"] != "active" and reason in (None, node["reason"]):
         return _result(node, node["state"], False, "{0} is already cordoned".format(name))
     after = "cordoned" if node["state"] == "active" else node["state"]
     if check_mode:
-        return _result(node, after, True, "{0} would be cordoned".format(name), reason=reason)
-    reply = client.call(CORDON, {"name": name, "reason": reason or ""})
+        return _result(node, after, True, "{0} would be cordoned".format(name), reason=reason, admitted=admitted)
+    reply = client.call(CORDON, request)
     notes = reply.get("warnings", ())
-    result = _result(node, after, True, "{0} is cordoned".format(name), notes=notes, reason=reason)
+    result = _result(node, after, True, "{0} is cordoned".format(name), notes=notes, reason=reason, admitted=admitted)
     return dict(result, node=_get_node(client, name))
 
 
@@ -170,13 +174,16 @@ def _wait_for_completion(client, params, result):
     return operation
 
 
-def _result(node, state, changed, msg, operation=None, notes=(), reason=None):
+def _result(node, state, changed, msg, operation=None, notes=(), reason=None, admitted=()):
     header = "node " + node["name"]
     moves = [step for step in _steps(operation) if step["way"] in MIGRATION_WAYS]
     before, after = ["state: " + node["state"]], ["state: " + (state if changed else node["state"])]
     new_reason = "" if state == "active" else (changed and reason) or node["reason"]
     before += ["reason: " + node["reason"]] if node["reason"] else []
     after += ["reason: " + new_reason] if new_reason else []
+    if admitted:
+        before.append("admitted VMs: " + (", ".join(node.get("admitted_vms", ())) or "none"))
+        after.append("admitted VMs: " + ", ".join(admitted))
     if moves:
         home = operation["target"]  # set only when VMs return to the node
         before += ["{0}: {1}".format(step["name"], "elsewhere" if home else node["name"]) for step in moves]

@@ -34,6 +34,14 @@ options:
   reason:
     description: Human-readable reason for the cordon or drain. If omitted, the current reason is kept.
     type: str
+  admitted_vms:
+    description:
+      - With O(state=cordoned), the names of the VMs that may be placed and started on the node despite the cordon,
+        to test the host. The VMs need not exist yet.
+      - If omitted or empty, the current names are kept. Activating the node removes them.
+    type: list
+    elements: str
+    version_added: 0.18.0
   unmovable:
     description:
       - With O(state=drained), how to handle a VM that cannot migrate because it uses a host device

@@ -19,7 +19,8 @@ def batches(hosts, seen, at_once=1, without_majority=False):
     so that leadership changes only once. The only exception is the host that controls the run, which follows in a batch
     of its own.
 
-    :param hosts: the hosts, each with `host`, `node`, `due`, `left` and `steers`.
+    :param hosts: the hosts, each with `host`, `node`, `due`, `left` and `steers`. A host with `unchecked` was changed
+        by an earlier run, and must pass its checks before another host is changed.
     :param seen: the result of blixard_node_info.
     """
     members = {node["name"]: node["member"] or {} for node in seen["nodes"]}
@@ -28,7 +29,7 @@ def batches(hosts, seen, at_once=1, without_majority=False):
         return bool(members.get(work["node"], {}).get("leads"))
 
     due = [work for work in hosts if work["due"]]
-    due.sort(key=lambda work: (work["steers"], not work["left"], leads(work)))
+    due.sort(key=lambda work: (work["steers"], not work["left"], not work.get("unchecked"), leads(work)))
     most_voters = at_once if without_majority else max(1, seen["can_miss"])
     found = []
     while due:
@@ -36,6 +37,7 @@ def batches(hosts, seen, at_once=1, without_majority=False):
         for candidate in due:
             votes = bool(members.get(candidate["node"], {}).get("votes"))
             needs_own_batch = candidate["steers"] and due[0] is not candidate
+            needs_own_batch |= bool(due[0].get("unchecked") and not candidate.get("unchecked"))
             if len(batch) < at_once and voters + votes <= most_voters and not needs_own_batch:
                 batch.append(candidate)
                 voters += votes

@@ -22,6 +22,11 @@ blixard_reboot_test_command: whoami
 blixard_reboot_timeout: 900
 blixard_steering_host: ""
 blixard_health_timeout: 600
+blixard_recovery_timeout: 1800
+blixard_accept: []
+blixard_canary: false
+blixard_baseline_directory: /var/lib
+blixard_doctor_command: [blixard, doctor, --no-probe, --output, json]
 blixard_guests_command: [virsh, --connect, qemu:///system, list, --uuid, --name]
 blixard_return: pinned
 blixard_return_timeout: 0

@@ -152,10 +152,44 @@ argument_specs:
         default: ""
       blixard_health_timeout:
         description:
-          - Seconds to wait until the node has caught up with the cluster and its hypervisor
-            responds. After a timeout, the run stops and reports the unmet condition.
+          - Seconds to wait until the node has caught up with the cluster, its hypervisor
+            responds, and the host is as healthy as before its turn.
+          - After a timeout, the run stops and reports the unmet condition.
         type: int
         default: 600
+      blixard_recovery_timeout:
+        description:
+          - Seconds to wait after a host's turn until replicas and high availability have recovered.
+        type: int
+        default: 1800
+        version_added: 0.18.0
+      blixard_accept:
+        description:
+          - Differences that do not stop the run, as the report names them, such as V(pool/nas).
+          - V(canary/NETWORK) omits a network from the canary.
+        type: list
+        elements: str
+        default: []
+        version_added: 0.18.0
+      blixard_canary:
+        description:
+          - Test each changed host with small temporary guests, before the host accepts VMs.
+        type: bool
+        default: false
+        version_added: 0.18.0
+      blixard_baseline_directory:
+        description:
+          - Directory on the host for the record of its health before its turn. It must survive a reboot.
+        type: str
+        default: /var/lib
+        version_added: 0.18.0
+      blixard_doctor_command:
+        description:
+          - Command that prints the findings about the host's software. An empty list omits them from the comparison.
+        type: list
+        elements: str
+        default: [blixard, doctor, --no-probe, --output, json]
+        version_added: 0.18.0
       blixard_guests_command:
         description: >-
           Command that lists the running guests, with the UUID and the name of one guest per line.

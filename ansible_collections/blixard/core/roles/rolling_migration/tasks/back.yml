@@ -1,11 +1,4 @@
 ---
-- name: Run the custom tasks before the host accepts VMs
-  ansible.builtin.include_tasks:
-    file: "{{ blixard_after_tasks | realpath }}"
-    apply:
-      timeout: "{{ blixard_task_timeout }}"
-  when: blixard_after_tasks | length > 0
-
 # A VM that cannot migrate back keeps running on its current node, so this does not stop the run.
 - name: Activate the node and migrate its VMs back
   blixard.core.blixard_node:

@@ -6,6 +6,10 @@
     blixard_failure_details: >-
       {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}
 
+- name: Cordon a host that has failed its checks without having been drained
+  ansible.builtin.include_tasks: cordon.yml
+  when: blixard_unproven | default(false) and blixard_has_guests and not (blixard_serviced or blixard_is_out)
+
 - name: Activate the node again, because its maintenance has not started
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"

@@ -20,6 +20,10 @@
       changed_when: false
       when: inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority
 
+    - name: Record the health baseline
+      ansible.builtin.include_tasks: baseline.yml
+      when: not blixard_has_baseline
+
     - name: Upgrade packages while guests are running
       ansible.builtin.include_tasks: upgrade.yml
       when: blixard_upgrade == 'running' and blixard_to_upgrade
@@ -43,6 +47,10 @@
     - name: Return the host to service
       ansible.builtin.include_tasks: back.yml
       when: (blixard_left or blixard_serviced) and not (blixard_taken_out or blixard_reboots)
+
+    - name: Wait until the VMs are protected again
+      ansible.builtin.include_tasks: recovery.yml
+      when: not blixard_reboots
 
     - name: Mark the host as done
       ansible.builtin.set_fact:

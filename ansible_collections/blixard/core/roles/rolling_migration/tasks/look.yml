@@ -9,6 +9,9 @@
   ansible.builtin.include_tasks: needs.yml
   when: blixard_own.nodes is defined
 
+- name: Look for an unfinished turn
+  ansible.builtin.import_tasks: baseline_read.yml
+
 - name: Record the work that this host needs
   ansible.builtin.set_fact:
     blixard_failure: ""
@@ -23,8 +26,10 @@
       outdated: "{{ blixard_to_renew }}"
       packages: "{{ blixard_due }}"
       left: "{{ blixard_left }}"
+      unchecked: "{{ blixard_has_baseline }}"
       due: >-
-        {{ (blixard_why | default([]) + blixard_to_renew) | length > 0 or blixard_to_upgrade or blixard_left }}
+        {{ (blixard_why | default([]) + blixard_to_renew) | length > 0 or blixard_to_upgrade or blixard_left
+           or blixard_has_baseline }}
       steers: "{{ blixard_steers }}"
       plan: "{{ blixard_plan.operation | default(none) }}"
       homes: >-

@@ -68,6 +68,17 @@ blixard_tied_to_release: >-
       + blixard_hyperv_specs | selectattr('max_vcpus') | selectattr('max_vcpus', 'gt', 1) | list)
      | map(attribute='name') | unique | list }}
 
+# The health of the host before its turn. The file exists until the host has passed all checks.
+blixard_baseline_file: "{{ blixard_baseline_directory }}/blixard-baseline-{{ blixard_member }}.json"
+blixard_has_baseline: "{{ blixard_stored_baseline.stdout | default('') | length > 0 }}"
+blixard_baseline: >-
+  {{ blixard_stored_baseline.stdout | from_json if blixard_has_baseline else blixard_health_before.health }}
+blixard_findings: "{{ blixard_doctor.stdout | default('[]', true) | from_json }}"
+blixard_accepted: "{{ blixard_accept.split(',') | map('trim') | list if blixard_accept is string else blixard_accept }}"
+blixard_accept_advice: >-
+  If this is intended, run the playbook with
+  -e blixard_accept={{ (blixard_accepted + blixard_compared.regressions | map(attribute='id') | list) | join(',') }}
+
 # The task file that detects whether the host needs a reboot.
 blixard_check_file: >-
   {{ blixard_reboot_check_tasks | realpath if blixard_reboot_check_tasks | length > 0 else 'why_default.yml' }}
@@ -99,6 +110,8 @@ blixard_checks:
     message: "blixard_debian_release needs Debian 12 or 13, and the host runs {{ blixard_release }}"
   - failed: "{{ blixard_changes_release | default(false) and blixard_steers }}"
     message: "the upgrade to Debian 13 would replace the Python in which Ansible runs: use another controller"
+  - failed: "{{ blixard_canary | bool and blixard_guests.rc is defined and 'admitted_vms' not in blixard_record }}"
+    message: "the canary needs Blixard 0.18.0 on all nodes: upgrade Blixard first, or set blixard_canary=false"
   - failed: "{{ blixard_tied_to_release | length > 0 }}"
     message: >-
       VMs with hyperv and several vCPUs cannot be live-migrated to Debian 13:

@@ -20,4 +20,6 @@
 
 - name: Delete the guest of this check
   ansible.builtin.include_tasks: delete_guest.yml
-  when: blixard_verify_step.suffix | length > 0 and blixard_verify_step.id in blixard_verify_seen
+  when:
+    - blixard_verify_step.suffix | length > 0 and blixard_verify_step.id in blixard_verify_seen
+    - not blixard_verify_step.keeps_guest | default(false)

@@ -8,7 +8,7 @@ blixard_verify_probe: ["{{ blixard_verify_python }}", -c, "{{ lookup('ansible.bu
 blixard_verify_cleanup: ["{{ blixard_verify_python }}", -c, "{{ lookup('ansible.builtin.file', 'cleanup.py') }}"]
 blixard_verify_in_guest: [sh, -c, "{{ lookup('ansible.builtin.file', 'guest.sh') }}", guest.sh]
 
-blixard_verify_host: "{{ blixard_verify_plan.hosts[inventory_hostname] }}"
+blixard_verify_host: "{{ blixard_verify_plan.hosts[blixard_verify_step.guest_host | default(inventory_hostname)] }}"
 # A step with a suffix has its own guest. The other steps share the host's main guest.
 blixard_verify_main_guest: "{{ blixard_verify_run }}-{{ blixard_verify_host.number }}"
 blixard_verify_guest: "{{ blixard_verify_main_guest }}{{ blixard_verify_step.suffix }}"
