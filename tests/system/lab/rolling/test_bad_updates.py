@@ -1,6 +1,6 @@
 """An update that breaks a host stops the rolling playbook there. The tests share the lab.
 
-Each test ends with a repair and a second run, which returns the host to service.
+Each test repairs the host, and leaves it to the next run to return the host to service.
 """
 
 from __future__ import annotations
@@ -68,16 +68,6 @@ def roll_out(lab: RollingLab, directory: Path, update: str, **variables: object)
     return str(outcomes[0]["message"])
 
 
-def resume(lab: RollingLab, **variables: object) -> str:
-    for host in lab.env.hosts.values():
-        host.path(REBOOT_REQUIRED).unlink(missing_ok=True)
-    with lab.roll(**variables) as run:
-        run.succeeds()
-    assert [vm.node for vm in lab.env.cluster_client.list_vms()] == [FIRST]
-    lab.check_pings()
-    return run.output
-
-
 def test_an_update_removes_the_nic_of_the_guests(lab: RollingLab, tmp_path: Path) -> None:
     message = roll_out(lab, tmp_path, f"rm {NIC_FILE}")
     assert "network/guests: the bridge br1 has lost its uplink" in message
@@ -86,7 +76,22 @@ def test_an_update_removes_the_nic_of_the_guests(lab: RollingLab, tmp_path: Path
     with pytest.raises(BlixardError, match="lost its uplink"):
         client.migrate_vm("guest1", FIRST)
     restore_guest_nic(lab.env.first)
-    resume(lab)
+
+
+def test_a_healthy_host_passes_the_canary_and_gets_its_guest_back(lab: RollingLab) -> None:
+    for host in lab.env.hosts.values():
+        host.path(REBOOT_REQUIRED).unlink(missing_ok=True)
+    if states(lab.env)[FIRST] is NodeState.ACTIVE:
+        ask_for_reboot(lab.env, [FIRST])
+    with lab.roll(**CANARY) as run:
+        run.succeeds()
+    output = run.output
+    print(*(line for line in output.splitlines() if "pass: " in line), sep="\n")
+    for check in ("guest", "network guests", "network lan", "migration to node1"):
+        assert f"pass: {check} (" in output
+    assert output.count("connection stayed open") == 2
+    assert [vm.node for vm in lab.env.cluster_client.list_vms()] == [FIRST]
+    lab.check_pings()
 
 
 def test_an_update_breaks_qemu_so_that_only_the_canary_notices(
@@ -97,14 +102,8 @@ def test_an_update_breaks_qemu_so_that_only_the_canary_notices(
     update = f"mv {QEMU} {QEMU}.real && install /root/qemu {QEMU}"
     assert "the canary has failed: guest (node1)" in roll_out(lab, tmp_path, update, **CANARY)
     lab.env.first.run("mv", f"{QEMU}.real", QEMU)
-    output = resume(lab, **CANARY)
-    print(*(line for line in output.splitlines() if "pass: " in line), sep="\n")
-    for check in ("guest", "network guests", "network lan", "migration to node1"):
-        assert f"pass: {check} (" in output
-    assert output.count("connection stayed open") == 2
 
 
 def test_an_update_removes_the_mount_of_a_pool(lab: RollingLab, tmp_path: Path) -> None:
     assert "-e blixard_accept=pool/nas" in roll_out(lab, tmp_path, ": >/etc/fstab")
     lab.env.first.run("sh", "-ec", MOUNT)
-    resume(lab)
