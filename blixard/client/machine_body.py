@@ -17,10 +17,10 @@ from blixard.aiokit.blocking import in_thread
 from blixard.client.caller import Body
 from blixard.client.source_files import Slice, whole_file
 from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
-from blixard.foreign_vms import detect, tar_headers, upload
+from blixard.foreign_vms import detect, sparse_upload, tar_headers, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
-from blixard.model.errors import invalid
+from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats import vm_archive
 
 _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", ".img"})
@@ -59,6 +59,20 @@ class Packing:
                 if self._progress is not None:
                     self._progress(done, total)
             await asyncio.to_thread(piece.check_unchanged)
+
+
+class SparsePacking:
+    """An upload body without zeros. `plain` is the same body for a daemon of an older version."""
+
+    def __init__(self, plain: Packing) -> None:
+        self.plain = plain
+
+    async def __call__(self) -> AsyncIterator[bytes]:
+        yield sparse_upload.MAGIC
+        async for data in self.plain():
+            records = sparse_upload.encode(data)
+            for start in range(0, len(records), CHUNK_BYTES):
+                yield records[start : start + CHUNK_BYTES]
 
 
 async def body_of(
@@ -101,9 +115,17 @@ async def body_of(
         else:
             return plain
         _verify(source, include_parts=dry_run)
-        return Packing(tuple(_pack_source(source, dry_run)), progress)
+        packing = Packing(tuple(_pack_source(source, dry_run)), progress)
+        return packing if dry_run else SparsePacking(packing)
 
     return await in_thread(pack)
+
+
+def fallback_body(body: Body, error: BlixardError) -> Body | None:
+    """Return the body for a second attempt, if the daemon does not know the encoding of `body`."""
+    if isinstance(body, SparsePacking) and sparse_upload.is_unsupported(error):
+        return body.plain
+    return None
 
 
 def _archive_members(archive: Slice) -> dict[str, Slice]:

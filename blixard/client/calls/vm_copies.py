@@ -116,9 +116,9 @@ class VmCopyCalls(Calls):
         :raises BlixardError: INVALID_ARGUMENT for field ``path`` if a file is unreadable;
             FAILED_PRECONDITION if a disk is in use.
         """
-        from blixard.client.machine_body import body_of  # noqa: PLC0415 - XML is slow to import
+        from blixard.client import machine_body  # noqa: PLC0415 - XML is slow to import
 
-        body = await body_of(
+        body = await machine_body.body_of(
             Path(path),
             directories=[Path(directory) for directory in directories],
             files={label: Path(file) for label, file in (files or {}).items()},
@@ -138,7 +138,12 @@ class VmCopyCalls(Calls):
             dry_run=dry_run,
             root_disk=root_disk,
         )
-        return vm_of(await self._upload_call(request, r.VmReply, body))
+        try:
+            return vm_of(await self._upload_call(request, r.VmReply, body))
+        except BlixardError as error:
+            if (fallback := machine_body.fallback_body(body, error)) is None:
+                raise
+        return vm_of(await self._upload_call(request, r.VmReply, fallback))
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
         """List the connected node's unmanaged libvirt domains, sorted by name."""

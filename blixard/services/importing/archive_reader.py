@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import AsyncIterator
 
+from blixard.foreign_vms import sparse_upload
 from blixard.foreign_vms.machine import sanitize
 from blixard.foreign_vms.tar_headers import HeaderParser, Kind
 from blixard.model.formats.vm_archive import (
@@ -78,6 +80,22 @@ class ArchiveReader:
         self._buffer.clear()
         while (data := await self._next_part()) is not None:
             yield data
+
+    async def expand_sparse(self) -> AsyncIterator[bytes]:
+        """Yield the archive that a body in the encoding of `sparse_upload` contains."""
+        await self._read_exactly(len(sparse_upload.MAGIC), "a header")
+        expanded = bytearray()
+        while await self.peek(1):
+            header = await self._read_exactly(sparse_upload.HEADER.size, "a sparse record")
+            zero_count, data_count = sparse_upload.read_header(header)
+            expanded += bytes(zero_count)
+            expanded += await self._read_exactly(data_count, "a sparse record")
+            # One received part can stand for gigabytes, which must not hold up the event loop.
+            await asyncio.sleep(0)
+            if len(expanded) >= sparse_upload.RECORD_BYTES_MAX:
+                yield bytes(expanded)
+                expanded.clear()
+        yield bytes(expanded)
 
     async def next_member(self) -> tuple[str, int] | None:
         """Return the next file's name and size, or None at the end. Skips directories and links."""

@@ -1,0 +1,58 @@
+"""The upload of a foreign VM omits the zeros of its disks."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.client.machine_body import SparsePacking, body_of
+from blixard.foreign_vms.sparse_upload import HEADER, MAGIC, RECORD_BYTES_MAX
+from blixard.model.errors import BlixardError
+from blixard.model.volume import MIB
+from tests.conftest import Daemons
+from tests.services.importing.test_archive import imported
+from tests.support.clusters.in_process_node import InProcessNode
+
+DATA = random.Random(1).randbytes(MIB + 512)
+DISK = b"boot" + bytes(5 * MIB - 4) + DATA + bytes(2 * MIB - 512)
+WITHOUT_ENCODING = """
+from blixard.foreign_vms import sparse_upload
+sparse_upload.MAGIC = b"never sent"
+"""
+
+
+@pytest.fixture
+def config(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("source")
+    (directory / "disk.raw").write_bytes(DISK)
+    (directory / "100.conf").write_text("name: db\nmemory: 64\nvirtio0: local:100/disk.raw\n")
+    return directory / "100.conf"
+
+
+async def test_only_data_is_sent(empty: InProcessNode, config: Path) -> None:
+    packing = await body_of(config, directories=(), files={}, dry_run=False, progress=None)
+    assert isinstance(packing, SparsePacking)
+    body = b"".join([part async for part in packing()])
+    assert len(body) < 1.2 * len(DATA)
+    for damaged, error in (
+        (body[:-5000], "truncated"),
+        (MAGIC + HEADER.pack(RECORD_BYTES_MAX + 1, 0), "invalid length"),
+        (MAGIC + HEADER.pack(RECORD_BYTES_MAX, 0), "must begin with"),
+    ):
+        with pytest.raises(BlixardError, match=error):
+            await imported(empty, damaged)
+    await imported(empty, body)
+    assert empty.vm("db").image_sha256 == hashlib.sha256(DISK).hexdigest()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("prelude", ["", WITHOUT_ENCODING], ids=["current", "older"])
+def test_client_adapts_to_the_daemon(daemons: Daemons, config: Path, prelude: str) -> None:
+    daemon = daemons(prelude=prelude)
+    daemon.start()
+    with Client(daemon.endpoint) as client:
+        assert client.import_vm(config).image_sha256 == hashlib.sha256(DISK).hexdigest()
