@@ -31,7 +31,8 @@ HANDSHAKE_SECONDS = 60.0
 _STATUS = struct.Struct(">II")
 _DONT_FRAGMENT = 4
 _DONE = 1
-_DATA_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 5, 1 << 15
+_HOLE = struct.Struct(">QI")
+_DATA_CHUNK, _HOLE_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 2, 5, 1 << 15
 _SPAN_BYTES_MAX = 1 << 30
 _BUFFER_BYTES = 4 << 20
 
@@ -50,6 +51,14 @@ class BlockStatus(NamedTuple):
     offset: int
     length: int
     flags: int
+
+
+class _Chunk(NamedTuple):
+    """A part of a reply. `data` is empty for a hole, and only a read's chunks have a range."""
+
+    data: bytes
+    offset: int = 0
+    length: int = 0
 
 
 class NbdClient:
@@ -71,7 +80,7 @@ class NbdClient:
         self._sender = CallThreads("nbd-send", 1)
         self._receiver = CallThreads("nbd-receive", 1)
         self._handles = itertools.count(1)
-        self._pending: dict[int, asyncio.Future[bytes]] = {}
+        self._pending: dict[int, asyncio.Future[list[_Chunk]]] = {}
         self._closed = False
 
     async def open(self, export: str, context: str = "") -> None:
@@ -102,14 +111,25 @@ class NbdClient:
         self._sender.stop()
         self._receiver.stop()
 
-    async def read(self, offset: int, length: int) -> bytes:
-        """Read a range. The reply is requested unfragmented, so QEMU need not look for holes."""
+    async def read(self, offset: int, length: int, *, sparse: bool = False) -> bytes:
+        """Read a range.
+
+        :param sparse: let the server send holes instead of zeros. On a local socket, the search for
+            holes costs more than it saves.
+        """
         if not length:
             return b""
-        data = await self._request(nbd.CMD_READ, offset, length, flags=_DONT_FRAGMENT)
-        if len(data) != length:
-            raise self._disconnected_error(f"received {len(data)} bytes instead of {length}")
-        return data
+        flags = 0 if sparse else _DONT_FRAGMENT
+        chunks = await self._request(nbd.CMD_READ, offset, length, flags=flags)
+        chunks.sort(key=lambda chunk: chunk.offset)
+        received = 0
+        for chunk in chunks:
+            if chunk.offset != offset + received or not chunk.length:
+                raise self._disconnected_error("the reply has a gap or an overlap")
+            received += chunk.length
+        if received != length:
+            raise self._disconnected_error(f"received {received} bytes instead of {length}")
+        return b"".join(chunk.data or bytes(chunk.length) for chunk in chunks)
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write data, which is durable after `flush`."""
@@ -134,10 +154,10 @@ class NbdClient:
         """Return the metadata context's flags for the entire range."""
         runs, end = [], offset + length
         while offset < end:
-            payload = await self._request(
+            chunks = await self._request(
                 nbd.CMD_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX)
             )
-            start = offset
+            start, payload = offset, chunks[-1].data if chunks else b""
             for count, flags in _STATUS.iter_unpack(payload[4:]):
                 if offset < end:
                     runs.append(BlockStatus(offset, min(count, end - offset), flags))
@@ -148,11 +168,11 @@ class NbdClient:
 
     async def _request(
         self, kind: int, offset: int, length: int, *, flags: int = 0, data: bytes | memoryview = b""
-    ) -> bytes:
+    ) -> list[_Chunk]:
         if self.lost.is_set():
             raise self._disconnected_error("the connection was closed")
         handle = next(self._handles)
-        reply: asyncio.Future[bytes] = self._loop.create_future()
+        reply: asyncio.Future[list[_Chunk]] = self._loop.create_future()
         self._pending[handle] = reply
         head = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, flags, kind, handle, offset, length)
         self._sender.submit(partial(self._send, head, data))
@@ -167,13 +187,15 @@ class NbdClient:
             self._call_on_loop(self._fail_connection, str(error))
 
     def _receive(self) -> None:
-        unfinished: dict[int, bytes | OSError] = {}
+        unfinished: dict[int, list[_Chunk] | OSError] = {}
         try:
             while True:
-                handle, done, outcome = _read_reply(self._socket)
-                earlier = unfinished.pop(handle, b"")
-                if isinstance(earlier, OSError) or not outcome:
-                    outcome = earlier
+                handle, done, chunk = _read_reply(self._socket)
+                outcome = unfinished.pop(handle, [])
+                if isinstance(outcome, list) and isinstance(chunk, OSError):
+                    outcome = chunk
+                elif isinstance(outcome, list) and isinstance(chunk, _Chunk):
+                    outcome.append(chunk)
                 if done:
                     self._call_on_loop(self._complete_request, handle, outcome)
                 else:
@@ -185,7 +207,7 @@ class NbdClient:
         with suppress(RuntimeError):  # the event loop has ended
             self._loop.call_soon_threadsafe(function, *arguments)
 
-    def _complete_request(self, handle: int, outcome: bytes | OSError) -> None:
+    def _complete_request(self, handle: int, outcome: list[_Chunk] | OSError) -> None:
         reply = self._pending.pop(handle, None)
         if reply is None or reply.done():
             return
@@ -267,27 +289,29 @@ def _negotiate_option(sock: socket.socket, option: int, data: bytes) -> list[tup
         replies.append((kind, payload))
 
 
-def _read_reply(sock: socket.socket) -> tuple[int, bool, bytes | OSError]:
+def _read_reply(sock: socket.socket) -> tuple[int, bool, _Chunk | OSError | None]:
     """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
     magic, error_or_flags, handle = nbd.REPLY.unpack(nbd.receive_exactly(sock, nbd.REPLY.size))
     if magic == nbd.SIMPLE_REPLY_MAGIC:
         return (
             handle,
             True,
-            OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else b"",
+            OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else None,
         )
     if magic != nbd.CHUNK_MAGIC:
         raise EOFError("the server does not use the NBD protocol")
     done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
     length = int.from_bytes(nbd.receive_exactly(sock, 4), "big")
     if kind == _DATA_CHUNK:
-        nbd.receive_exactly(sock, 8)  # the offset, which equals the requested offset
-        return handle, done, nbd.receive_exactly(sock, length - 8)
+        offset = int.from_bytes(nbd.receive_exactly(sock, 8), "big")
+        return handle, done, _Chunk(nbd.receive_exactly(sock, length - 8), offset, length - 8)
     payload = nbd.receive_exactly(sock, length)
+    if kind == _HOLE_CHUNK:
+        return handle, done, _Chunk(b"", *_HOLE.unpack(payload))
     if kind & _ERROR_CHUNK:
         number = int.from_bytes(payload[:4], "big")
         return handle, done, OSError(number, os.strerror(number))
-    return handle, done, payload if kind == _STATUS_CHUNK else b""
+    return handle, done, _Chunk(payload) if kind == _STATUS_CHUNK else None
 
 
 def _length_prefixed(text: str) -> bytes:

@@ -56,7 +56,9 @@ class ImportSource:
             task = spawn(self._reconnect(disk), name="import source", on_failure=lambda _: None)
             self._clients[disk] = task
         await asyncio.wait({task})
-        data = await task.result().read(offset, min(length, self._sizes[disk] - offset))
+        data = await task.result().read(
+            offset, min(length, self._sizes[disk] - offset), sparse=True
+        )
         return data.ljust(length, b"\0")
 
     async def copy(self, job: CopyJob) -> None:
@@ -92,8 +94,7 @@ class ImportSource:
 
         async def copy_range(span: range) -> None:
             await job.yield_to_guest()
-            data = await client.read(span.start, len(span))
-            # A block device reports no holes, so zeros are also detected in the data.
+            data = await client.read(span.start, len(span), sparse=True)
             for first, stop in data_runs(data):
                 await writer.write(span.start + first, memoryview(data)[first:stop])
             report(span.stop)

@@ -54,7 +54,8 @@ class SourceVm(Value, frozen=True):
 
     `lock_id` is empty until the VM is off and cannot start. The ID is no secret: it only tells the
     disks at this shutdown from the disks at a later one. `allocated_bytes` omits block devices,
-    whose allocation is unknown.
+    whose allocation is unknown. A revert to one of the `snapshots` would remove the lock.
+    `interface_names` has the guest agent's name for each MAC address.
     """
 
     host: str
@@ -64,6 +65,8 @@ class SourceVm(Value, frozen=True):
     disk_bytes: dict[str, int]
     allocated_bytes: int
     state_files: dict[str, bytes]
+    snapshots: tuple[str, ...] = ()
+    interface_names: dict[str, str] = {}
 
 
 class SshSource:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.foreign_vms import conversion, detect
-from blixard.foreign_vms.machine import Machine, description_error, sanitize
+from blixard.foreign_vms.machine import Machine, description_error, limit_differences, sanitize
 from blixard.images.blobs.errors import free_bytes, storage_errors
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
@@ -59,7 +59,18 @@ async def import_live(ctx: CallContext, request: r.AdoptVmRequest) -> r.AdoptPro
         vm = created_vm(node_ctx, await start.commit(decide, boot_state=boot_state), spec.name)
     # The source's autostart needs no warning, because the lock turns it off.
     differences = conversion.differences(replace(machine, autostart=False), record.spec, boot_state)
-    return r.AdoptProgress(vm=vm, warnings=(*warnings, *differences))
+    return r.AdoptProgress(
+        vm=vm, warnings=(*warnings, *_snapshot_warnings(source_vm), *differences)
+    )
+
+
+def _snapshot_warnings(source_vm: SourceVm) -> tuple[str, ...]:
+    return limit_differences(
+        f"snapshot {sanitize(name)} is not imported, and a revert to it removes the source VM's "
+        "lock, so that the guest can run twice: never revert to it, or remove it before the import "
+        "with virsh snapshot-delete"
+        for name in source_vm.snapshots
+    )
 
 
 async def _describe(source: SshSource) -> SourceVm:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import random
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from blixard.model.errors import BlixardError
+from blixard.reconcile.importing.live_source import ImportSource, copy_parameters
 from blixard.reconcile.importing.ssh_source import SshSource
-from tests.support.ssh.sshd import make_key
+from tests.support.ssh.sshd import make_key, proxy
 from tests.support.vm.import_source import NAME, SourceHost, source_host
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
@@ -60,6 +63,49 @@ async def test_file_and_block_device_are_read_only(host: SourceHost, source: Ssh
                 await disk.write(0, bytes(512))
             assert "lock" in error_of("qemu-io", "-f", "raw", "-c", "write 0 512", host.home / file)
             assert await disk.read(0, disk.size_bytes) == host.contents[label]
+
+
+@pytest.mark.usefixtures("block_device")
+async def test_zeros_of_a_block_device_are_not_sent(host: SourceHost, source: SshSource) -> None:
+    data = (random.randbytes(4000) + bytes((256 << 10) - 4001) + b"x") * 8
+    (host.home / "data").write_bytes(data)
+    host.lock()
+    vm = await source.describe()
+    parameters = copy_parameters(NAME, vm, ["scsi1"])
+    async with proxy(host.server.port) as link:
+        host.connect_through(link.port)
+        disks = ImportSource(host.home.parent, parameters)
+        try:
+            for start, stop in ((0, len(data)), (8192, 16384), (3999, 300_001)):
+                assert await disks.read(0, start, stop - start) == data[start:stop]
+        finally:
+            await disks.close()
+        assert await read(source, vm.lock_id) == data  # as a node of version 0.17.0 reads
+    print("bytes with and without holes:", link.bytes_forwarded)
+    assert link.bytes_forwarded[0] < len(data) / 10
+    assert link.bytes_forwarded[1] > len(data)
+
+
+@pytest.mark.parametrize(
+    ("address", "names", "has_address"),
+    [("192.0.2.5", ["ens18"], True), ("fe80::1", ["ens18"], False), (None, [], False)],
+)
+async def test_guest_agent_is_asked_before_the_shutdown(
+    host: SourceHost, source: SshSource, address: str | None, names: list[str], has_address: bool
+) -> None:
+    with (host.home / "config").open("a") as config:
+        config.write("net0: virtio=BC:24:11:00:00:01\n")
+    interfaces = [
+        {"name": name, "hardware-address": mac, "ip-addresses": [{"ip-address": ip}]}
+        for name, mac, ip in (
+            ("ens18", "bc:24:11:00:00:01", address),
+            ("docker0", "02:42:00:00:00:01", "172.17.0.1"),
+        )
+    ]
+    (host.home / "agent").write_text(json.dumps(interfaces))
+    host.lock()
+    assert list((await source.describe()).interface_names.values()) == names
+    assert json.loads(host.output) == {"has_address": has_address}
 
 
 async def test_each_connection_checks_the_lock(host: SourceHost, source: SshSource) -> None:

@@ -36,6 +36,7 @@ _COMMANDS = {
         status) [ -e running ] && echo "status: running" || echo "status: stopped" ;;
         set) echo "${3#--}: $4" >"${3#--}" ;;
         shutdown) [ ! -e hung ] || { echo got timeout >&2; exit 255; }; rm running ;;
+        guest) cat agent ;;
         start) touch running ;;
         unlock) rm lock ;;
         *) exit 255 ;;
@@ -47,10 +48,14 @@ _COMMANDS = {
 
 
 class SourceHost:
-    """A host with the running VM 104. `contents` has the data of each disk."""
+    """A host with the running VM 104. `contents` has the data of each disk.
+
+    `output` is what the last command has printed.
+    """
 
     def __init__(self, home: Path, server: Sshd, data_dir: Path) -> None:
         self.home, self.server = home, server
+        self.output = ""
         self.authorized_keys = home / "user.pub"
         self.node_directory = data_dir / SOURCES_DIRECTORY / NAME
         self.contents = {
@@ -85,6 +90,7 @@ class SourceHost:
         command = [sys.executable, str(self.home / NAME), *arguments]
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         assert bool(done.returncode) == bool(done.stderr), done
+        self.output = done.stdout
         return done.stderr
 
     def prepare(self) -> str:

@@ -61,7 +61,8 @@ class Hosts:
         self.source.path("/srv/root.raw").write_bytes(boot_sector() + self.root[SECTOR_BYTES:])
         self.source.run("qemu-img", "convert", "-O", "qcow2", "/srv/root.raw", ROOT_DISK)
         self.source.path("/srv/books.xml").write_text(DOMAIN)
-        self.virsh("define /srv/books.xml; autostart books; start books")
+        snapshot = "snapshot-create-as books s1 --diskspec vdb,snapshot=no"
+        self.virsh(f"define /srv/books.xml; {snapshot}; autostart books; start books")
         self.wait_for_source_guest()
 
     def wait_for_source_guest(self) -> None:
@@ -119,7 +120,9 @@ def hosts() -> Iterator[Hosts]:
 
 def test_checks_leave_the_source_running(hosts: Hosts) -> None:
     domain_id = hosts.virsh("domid books")
-    assert "becomes volume disk2-books" in hosts.play("--check")
+    plan = hosts.play("--check")
+    assert "becomes volume disk2-books" in plan
+    assert "snapshot s1 is not imported, and a revert to it removes" in plan
     hosts.assert_no_access_remains()
     assert "Nothing was imported" in hosts.play(networks=["missing"], fails=True)
     hosts.assert_no_access_remains()

@@ -8,5 +8,5 @@ blixard_import_port: 0
 blixard_import_user: ""
 blixard_import_shutdown_seconds: 300
 blixard_import_start_seconds: 300
-blixard_import_wait_for: []
+blixard_import_wait_for: [auto]
 blixard_import_wait_for_copy: true

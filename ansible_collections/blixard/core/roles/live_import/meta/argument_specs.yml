@@ -70,10 +70,11 @@ argument_specs:
       blixard_import_wait_for:
         description: >-
           Further conditions that the new VM must meet within that time: C(agent) or C(address). If it
-          does not, its writes are discarded, and the source VM starts again.
+          does not, its writes are discarded, and the source VM starts again. C(auto) means both if the source
+          VM's guest agent reports an address, and otherwise neither.
         type: list
         elements: str
-        default: []
+        default: [auto]
       blixard_import_wait_for_copy:
         description: >-
           Waits for the end of the copy, and then revokes the node's key. With V(false), run the playbook again

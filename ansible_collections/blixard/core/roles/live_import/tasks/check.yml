@@ -36,7 +36,7 @@
         dest: "{{ blixard_import_source_directory }}/"
         mode: "0600"
         directory_mode: "0700"
-      loop: [hypervisors.py, disks.py, __main__.py]
+      loop: [hypervisors.py, sparse_nbd.py, disks.py, __main__.py]
       delegate_to: "{{ blixard_import_host }}"
 
     - name: Check the source VM, and authorize the key

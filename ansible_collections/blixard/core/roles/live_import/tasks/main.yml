@@ -5,10 +5,10 @@
       - ansible_play_hosts_all | length == 1
       - blixard_import_host in hostvars
       - blixard_import_name is match('[a-z0-9][a-z0-9-]*$')
-      - blixard_import_wait_for is subset(['agent', 'address'])
+      - blixard_import_wait_for is subset(['auto', 'agent', 'address'])
     fail_msg: >-
       Give one node, a source host from the inventory, and a name of lowercase letters, digits and hyphens.
-      blixard_import_wait_for can contain agent and address.
+      blixard_import_wait_for can contain auto, agent and address.
     quiet: true
 
 - name: Look for the new VM

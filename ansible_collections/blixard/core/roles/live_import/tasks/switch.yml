@@ -5,6 +5,7 @@
       ansible.builtin.command:
         argv: "{{ blixard_import_program + ['lock', blixard_import_shutdown_seconds | string] }}"
       delegate_to: "{{ blixard_import_host }}"
+      register: blixard_import_locked
       changed_when: true
 
     - name: Begin the copy
@@ -14,7 +15,7 @@
       ansible.builtin.command:
         argv: >-
           {{ ['blixard', 'vm', 'wait', blixard_import_name, '--timeout', blixard_import_start_seconds ~ 's']
-             + (['running'] + blixard_import_wait_for) | map('regex_replace', '^', '--for=') | list }}
+             + blixard_import_conditions | map('regex_replace', '^', '--for=') | list }}
       environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
       changed_when: false
   rescue:

@@ -7,7 +7,7 @@
 usage: python3 DIRECTORY COMMAND
 
   prepare VM USER KEY   check the VM, and let the public KEY run only `serve` as USER
-  lock SECONDS          shut the VM down, and keep it from starting
+  lock SECONDS          shut the VM down, keep it from starting, and print whether its guest agent knew an address
   serve                 answer one request of the Blixard node on the standard streams
   finish                revoke the key; the VM stays locked
   unlock                revoke the key, return the VM to its former state, and remove DIRECTORY
@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Iterator
 
 import disks
-from hypervisors import Libvirt, Proxmox, SourceError, VmFile, run
+from hypervisors import Libvirt, Proxmox, SourceError, VmFile, ask_guest_agent, run
 
 DIRECTORY = Path(__file__).resolve().parent
 STATE = DIRECTORY / "state.json"
@@ -58,6 +58,11 @@ def prepare(name: str, user: str, key: str) -> None:
 
 
 def lock(timeout_seconds: str) -> None:
+    _lock(timeout_seconds)
+    _reply(has_address=_load().get("has_address", False))
+
+
+def _lock(timeout_seconds: str) -> None:
     state = _load()
     vm = _vm(state)
     if state["phase"] == PREPARED:
@@ -117,7 +122,7 @@ def _inspect(vm: Libvirt | Proxmox) -> dict:
     for label, file in files.items():
         vm.activate(file)
         disks.virtual_size(label, file)
-    return {"description": description, "files": files, "autostart": vm.has_autostart()}
+    return {"description": description, "files": files, "autostart": vm.has_autostart(), "snapshots": vm.unlocking_snapshots(), **ask_guest_agent(vm, description)}
 
 
 def _describe(state: dict) -> None:
@@ -126,6 +131,8 @@ def _describe(state: dict) -> None:
         host=os.uname().nodename,
         description=state["description"],
         autostart=state["autostart"],
+        snapshots=state.get("snapshots", []),
+        interface_names=state.get("interface_names", {}),
         lock_id=state.get("lock_id", ""),
         disk_bytes={label: disks.virtual_size(label, file) for label, file in files if file.is_disk},
         allocated_bytes=sum(disks.allocated_size(file) for label, file in files),

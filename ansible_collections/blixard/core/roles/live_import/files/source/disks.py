@@ -22,6 +22,7 @@ from tempfile import TemporaryDirectory, TemporaryFile
 from typing import Callable, Iterator
 
 from hypervisors import SourceError, VmFile, run
+from sparse_nbd import Read, SparseFilter
 
 _STATE_BYTES_MAX = 16 << 20
 _HASHED_BYTES = 4 << 20
@@ -103,19 +104,30 @@ def relay(connection: socket.socket, is_allowed: Callable[[], bool]) -> None:
     """Connect the standard streams to `connection`, until one side closes or `is_allowed` returns False."""
     closed = threading.Event()
 
-    def forward(source: int, target: int) -> None:
-        with suppress(OSError):
-            for data in iter(lambda: os.read(source, 1 << 18), b""):
+    def forward(source: int, target: int, messages: Callable[[Read], Iterator[bytes]]) -> None:
+        with suppress(OSError, EOFError):
+            for data in messages(lambda count: _read_exactly(source, count)):
                 remaining = memoryview(data)
                 while remaining:
                     written = os.write(target, remaining)
                     remaining = remaining[written:]
         closed.set()
 
-    for ends in ((0, connection.fileno()), (connection.fileno(), 1)):
+    sparse = SparseFilter()
+    for ends in ((0, connection.fileno(), sparse.requests), (connection.fileno(), 1, sparse.replies)):
         threading.Thread(target=forward, args=ends, daemon=True).start()
     while is_allowed() and not closed.wait(0.5):
         pass
+
+
+def _read_exactly(source: int, count: int) -> bytes:
+    parts = []
+    while count:
+        parts.append(os.read(source, count))
+        if not parts[-1]:
+            raise EOFError
+        count -= len(parts[-1])
+    return b"".join(parts)
 
 
 def _chain(file: VmFile) -> list[dict]:

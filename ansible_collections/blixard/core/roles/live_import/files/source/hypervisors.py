@@ -6,12 +6,17 @@
 
 from __future__ import annotations
 
+import ipaddress
+import json
 import os
 import re
 import subprocess
 import time
 from typing import NamedTuple
 from xml.etree import ElementTree
+
+_MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
+_INTERFACE_NAME = re.compile(r"[A-Za-z0-9_.-]{1,15}")
 
 
 class SourceError(Exception):
@@ -84,6 +89,14 @@ class Libvirt:
 
     def is_running(self) -> bool:
         return self._info()["State"] != "shut off"
+
+    def unlocking_snapshots(self) -> list[str]:
+        """Return the snapshots. A revert restores the snapshot's definition, which lacks the lock."""
+        return list(filter(None, self._virsh("snapshot-list", "--name").splitlines()))
+
+    def guest_interfaces(self) -> list[dict]:
+        request = json.dumps({"execute": "guest-network-get-interfaces"})
+        return json.loads(self._virsh("qemu-agent-command", "--timeout", "10", request))["return"]
 
     def has_autostart(self) -> bool:
         return self._info()["Autostart"] == "enable"
@@ -178,6 +191,13 @@ class Proxmox:
     def is_running(self) -> bool:
         return _settings(self._qm("status"))["status"] != "stopped"
 
+    def unlocking_snapshots(self) -> list[str]:
+        """Return no snapshot, because Proxmox refuses the rollback of a locked VM."""
+        return []
+
+    def guest_interfaces(self) -> list[dict]:
+        return json.loads(run("qm", "guest", "cmd", self.vm, "network-get-interfaces"))
+
     def has_autostart(self) -> bool:
         return _settings(self.description()).get("onboot") == "1"
 
@@ -204,6 +224,26 @@ class Proxmox:
 
     def _qm(self, command: str, *arguments: str) -> str:
         return run("qm", command, self.vm, *arguments)
+
+
+def ask_guest_agent(vm: Libvirt | Proxmox, description: str) -> dict:
+    """Return the guest's interface names by MAC, and whether one of these interfaces has an address.
+
+    The reply comes from the guest, so a malformed reply counts as no guest agent.
+    """
+    names, has_address = {}, False
+    try:
+        for interface in vm.guest_interfaces():
+            mac = interface.get("hardware-address", "").lower()
+            if not _MAC.fullmatch(mac) or mac not in description.lower():
+                continue
+            # A bridge or a VLAN shares the MAC of its port, and is listed after that port.
+            names.setdefault(mac, interface["name"] if _INTERFACE_NAME.fullmatch(interface["name"]) else "")
+            addresses = (ipaddress.ip_address(entry["ip-address"].partition("%")[0]) for entry in interface.get("ip-addresses", ()))
+            has_address |= any(not (address.is_link_local or getattr(address, "is_site_local", False)) for address in addresses)
+    except (SourceError, ValueError, LookupError, TypeError, AttributeError):
+        names, has_address = {}, False
+    return {"interface_names": names, "has_address": has_address}
 
 
 def _virsh(*arguments: str) -> str:
