@@ -12,15 +12,21 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.foreign_vms import seed
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
 from blixard.foreign_vms.vlans import creation_hint
 from blixard.model import hardware
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import DiskBus, NicModel
-from blixard.model.replicated.commands import FEATURE_LEVEL, GUEST_IDENTITY_LEVEL, VOLUME_BUS_LEVEL
+from blixard.model.replicated.commands import (
+    FEATURE_LEVEL,
+    GUEST_IDENTITY_LEVEL,
+    OPTIONAL_SEED_LEVEL,
+    VOLUME_BUS_LEVEL,
+)
 from blixard.model.syntax import validate
-from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm import Autostart, CloudInitSeed, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
@@ -107,6 +113,8 @@ def spec_for(
         secure_boot=machine.secure_boot,
         hyperv=machine.hyperv,
     )
+    if level >= OPTIONAL_SEED_LEVEL:
+        spec = replace(spec, cloud_init_seed=CloudInitSeed.AUTO)
     if level < GUEST_IDENTITY_LEVEL:
         return spec
     return replace(
@@ -126,7 +134,7 @@ def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
     if "disk_bus" in overrides:
         spec = replace(spec, disks=tuple(replace(disk, bus=UNSET) for disk in spec.disks))
     maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in overrides}
-    return replace(spec, **{**maximums, **overrides})
+    return replace(spec, **{**maximums, **seed.implied_settings(overrides), **overrides})
 
 
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
@@ -175,6 +183,7 @@ def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, 
     return (
         *_boot_differences(machine, spec, state),
         *_identity_differences(machine, spec),
+        *seed.differences(machine, spec),
         *_disk_differences(machine, spec),
         *_nic_differences(machine, spec),
         *_setting_differences(machine, spec),

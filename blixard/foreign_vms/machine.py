@@ -106,6 +106,7 @@ class Machine(Value, frozen=True):
     has_generation_id: bool = False
     smbios_uuid: str = ""
     smbios_serial: str = ""
+    cloud_init_drive: str = ""
 
     @property
     def parts(self) -> tuple[MachineFile, ...]:

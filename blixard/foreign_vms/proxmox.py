@@ -47,13 +47,17 @@ _UNSUPPORTED_SETTINGS = {
     "unused": "the unused disk",
     "args": "the custom QEMU command line in",
     "hookscript": "the script in",
-    "ipconfig": "the cloud-init address in",
 }
 _RECOGNIZED = frozenset({
     "agent", "arch", "bootdisk", "cores", "description", "digest", "meta", "name", "parent",
     "scsihw", "sockets", "tags", "vcpus", "vmgenid",
 })  # fmt: skip
 """Settings that are imported, or that are only Proxmox's bookkeeping."""
+_CLOUD_INIT_SETTINGS = frozenset({
+    "cicustom", "cipassword", "citype", "ciupgrade", "ciuser", "ipconfig", "nameserver",
+    "searchdomain", "sshkeys",
+})  # fmt: skip
+"""Settings that cloud-init has already written to the guest's disk."""
 _FALSE_VALUES = {"0", "no", "off", "false"}
 _RECOGNIZED_VALUES = {
     "bios": {"ovmf", "seabios"},
@@ -131,6 +135,9 @@ def read(text: str) -> Machine:
         has_generation_id=settings.get("vmgenid", "0") != "0",
         smbios_uuid=parse_uuid(smbios.get("uuid", "")),
         smbios_serial=_serial(smbios),
+        cloud_init_drive=next(
+            (key for key in settings if _is_cloud_init_drive(key, settings[key])), ""
+        ),
     )
 
 
@@ -210,6 +217,10 @@ def _volume(value: str) -> str:
 
 def _is_disc(value: str) -> bool:
     return _parse_options(value, "file").get("media") == "cdrom" or "cloudinit" in _volume(value)
+
+
+def _is_cloud_init_drive(key: str, value: str) -> bool:
+    return bool(_DRIVE.fullmatch(key)) and "cloudinit" in _volume(value)
 
 
 def _boot_order(settings: Settings) -> list[str]:
@@ -304,8 +315,8 @@ def _differences(settings: Settings, sections: list[str]) -> Iterator[str]:
                 yield needs_class(f"{what} {key} ({source})")
             else:
                 yield not_imported(f"{what} {key}")
-        elif _DRIVE.fullmatch(key) and "cloudinit" in _volume(value):
-            yield f"{not_imported(f'the cloud-init drive {key}')}: give the VM user_data"
+        elif _is_cloud_init_drive(key, value):
+            continue  # the effect depends on the new VM: see `blixard.foreign_vms.seed`
         elif _DRIVE.fullmatch(key) and _is_disc(value) and _volume(value) not in {"none", "cdrom"}:
             yield disc_not_imported(_volume(value))
         elif _DRIVE.fullmatch(key) and _volume(value) == "cdrom":
@@ -315,6 +326,7 @@ def _differences(settings: Settings, sections: list[str]) -> Iterator[str]:
 def _unrecognized(settings: Settings) -> Iterator[str]:
     """Report the settings and options that are neither imported nor reported elsewhere."""
     others = []
+    has_cloud_init = any(_is_cloud_init_drive(key, value) for key, value in settings.items())
     for key, value in settings.items():
         if _DRIVE.fullmatch(key):
             if not _is_disc(value):
@@ -330,6 +342,7 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
         elif not (
             key in _RECOGNIZED
             or key.rstrip("0123456789") in _UNSUPPORTED_SETTINGS
+            or (has_cloud_init and key.rstrip("0123456789") in _CLOUD_INIT_SETTINGS)
             or value in _RECOGNIZED_VALUES.get(key, ())
         ):
             others.append(key)

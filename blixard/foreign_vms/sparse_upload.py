@@ -36,7 +36,8 @@ def read_header(header: bytes) -> tuple[int, int]:
 
 def is_unsupported(error: BlixardError) -> bool:
     """Return whether `error` is the reply to `MAGIC` up to version 0.17.0, which has no reason."""
-    return error.code is Code.INVALID_ARGUMENT and "is not a tar archive" in error.message
+    wordings = ("is not a tar archive", "is no tar archive")
+    return error.code is Code.INVALID_ARGUMENT and any(text in error.message for text in wordings)
 
 
 def _records(data: memoryview) -> Iterator[bytes | memoryview]:

@@ -170,6 +170,13 @@ class Autostart(StrEnum):
     NEVER = "never"
 
 
+class CloudInitSeed(StrEnum):
+    """When a guest gets a cloud-init seed."""
+
+    ALWAYS = "always"
+    AUTO = "auto"  # only if the VM has user-data or network settings for cloud-init
+
+
 class VmSpec(Value, frozen=True):
     """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits.
 
@@ -228,6 +235,12 @@ class VmSpec(Value, frozen=True):
     hardware_revision: int = 0
     devices: tuple[str, ...] = ()
     video: Video = Video.VGA
+    cloud_init_seed: CloudInitSeed = CloudInitSeed.ALWAYS
+
+    def has_seed(self, *, has_user_data: bool) -> bool:
+        """Return whether the guest sees a seed. A stored spec does not contain its user-data."""
+        is_always = self.cloud_init_seed is CloudInitSeed.ALWAYS
+        return is_always or has_user_data or bool(self.network_config or self.dns_servers)
 
     @property
     def allowed_loss_seconds(self) -> int:

@@ -35,6 +35,7 @@ from blixard.model.replicated.commands import (
     GUEST_IDENTITY_LEVEL,
     HARDWARE_REVISION_LEVEL,
     INSTALLATION_LEVEL,
+    OPTIONAL_SEED_LEVEL,
     POOLS_LEVEL,
     RATE_LIMITS_LEVEL,
     SECURITY_GROUPS_LEVEL,
@@ -44,7 +45,7 @@ from blixard.model.replicated.commands import (
 from blixard.model.replicated.levels import VIDEO_LEVEL
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
-from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
+from blixard.model.vm import Autostart, CloudInitSeed, Firmware, Graphics, VmSpec
 
 VCPUS_MAX = 255
 """Maximum number of vCPUs. For more, libvirt 9.0 requires the guest to have an IOMMU."""
@@ -1101,6 +1102,24 @@ FIELDS: tuple[Field, ...] = (
         module_notes="O(graphics=vnc) requires a video card.",
         label="Video card",
         choice_labels={"vga": "VGA", "none": "None"},
+    ),
+    Field(
+        name="cloud_init_seed",
+        type=FieldType.CHOICE,
+        help=(
+            "When the guest gets a cloud-init seed: always, or auto for only with user-data, a "
+            "network-config or DNS servers. An import selects auto, because a new seed makes "
+            "cloud-init replace the guest's addresses and SSH host keys. A clone does not inherit "
+            "the setting."
+        ),
+        example="auto",
+        change=Change.REBOOT,
+        default=CloudInitSeed.ALWAYS,
+        since_level=OPTIONAL_SEED_LEVEL,
+        group=Group.HARDWARE,
+        version_added="0.18.0",
+        label="cloud-init seed",
+        choice_labels={"always": "Always", "auto": "Only with cloud-init data"},
     ),
 )
 

@@ -74,7 +74,16 @@ from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, E
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
-from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
+from blixard.model.vm import (
+    CloudInitSeed,
+    DesiredState,
+    DiskSpec,
+    NicSpec,
+    Power,
+    VmSpec,
+    VmState,
+    WaitCondition,
+)
 from blixard.model.volume import DeletionProtection, VolumeReport
 from blixard.reconcile.backup.backup_operation import backup_record
 from blixard.reconcile.backup.offsite_loop import OffsiteLoop
@@ -801,6 +810,7 @@ async def guest_identity(node: InProcessNode) -> None:
     await node.until(lambda: node.vm("identity").kept_snapshots[0].state == "ready")
     await node.call("VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest("identity", "one"))
     await node.until(lambda: node.vm("identity").settled)
+    await node.apply("identity", cloud_init_seed=CloudInitSeed.AUTO)
 
 
 async def image_replicas(node: InProcessNode) -> None:

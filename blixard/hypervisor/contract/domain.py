@@ -67,6 +67,8 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
     :param user_data: text of ``user-data``; may contain secrets.
     :param network_config: text of ``network-config``; if empty, the file is omitted.
+    :param is_attached: whether the guest sees the seed. The ISO is written in either case, because
+        a running guest or a memory snapshot can still have the disk.
     """
 
     path: str
@@ -74,6 +76,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     instance_id: str
     user_data: str
     network_config: str = ""
+    is_attached: bool = True
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):

@@ -58,6 +58,7 @@ def build_domain(
             instance_id=record.uuid,
             user_data=user_data,
             network_config=spec.network_config or _default_network_config(spec),
+            is_attached=spec.has_seed(has_user_data=bool(record.user_data_fingerprint)),
         ),
         nics=tuple(
             Nic(mac=nic.mac, network=nic.network, address=nic.address or "", model=spec.nic_model)

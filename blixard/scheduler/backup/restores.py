@@ -54,7 +54,7 @@ def adapt_spec(
     :param used_volume_names: the names of all volumes of all tenants.
     :param lost_node: the node of `replaced_vm`, if its host is off.
     """
-    warnings = []
+    warnings: list[str] = []
     hostname = (
         ""
         if backup_spec.hostname == backup_spec.name and not keep_identity
@@ -67,6 +67,7 @@ def adapt_spec(
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
     )
+    warnings += identity.copy_warnings(backup_spec, spec)
     if (
         replaced_vm is not None
         and (groups := replaced_vm.spec.security_groups) != spec.security_groups

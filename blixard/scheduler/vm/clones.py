@@ -228,7 +228,7 @@ def _crash_consistency_warnings(source: VmRecord, desired: DesiredVm) -> tuple[s
 def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
-    spec = identity.with_smbios_of(source.spec, VmSpec())
+    spec = identity.for_copy(source.spec)
     spec = replace(spec, deletion_protection=False)
     for name in desired.given:
         value = getattr(desired.spec, name)

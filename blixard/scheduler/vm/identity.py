@@ -1,4 +1,4 @@
-"""Decides which identifiers a guest gets, and warns about changes that Windows notices. Pure."""
+"""Decides which identifiers a guest gets, and warns about changes of its identity. Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from blixard.model.vm import VmSpec
+from blixard.foreign_vms.seed import DISABLE_CLOUD_INIT, FIRST_BOOT_EFFECTS
+from blixard.model.vm import CloudInitSeed, NicSpec, VmSpec
+from blixard.scheduler.vm.nics import fresh_nics
 from blixard.state.cluster import ClusterState
 
 
@@ -19,6 +21,24 @@ def without_used_smbios(state: ClusterState, spec: VmSpec) -> VmSpec:
     return with_smbios_of(spec, VmSpec()) if spec.smbios_uuid and spec.smbios_uuid in used else spec
 
 
+def for_copy(spec: VmSpec) -> VmSpec:
+    """Return the spec of a second machine, whose seed makes cloud-init give it a new identity."""
+    return replace(with_smbios_of(spec, VmSpec()), cloud_init_seed=CloudInitSeed.ALWAYS)
+
+
+def for_archive(state: ClusterState, archived: VmSpec) -> VmSpec:
+    """Return an archive's spec with the identifiers of the imported VM.
+
+    A guest without a seed keeps its MACs, because its network settings can depend on them. If the
+    cluster still has the exported VM, the import is a copy.
+    """
+    spec = without_used_smbios(state, archived)
+    is_copy = spec != archived or any(nic.mac.lower() in state.macs for nic in spec.nics)
+    if is_copy or spec.has_seed(has_user_data=False):
+        return replace(spec, nics=fresh_nics(spec.nics), cloud_init_seed=CloudInitSeed.ALWAYS)
+    return replace(spec, nics=tuple(NicSpec(nic.network, nic.mac.lower()) for nic in spec.nics))
+
+
 def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -> VmSpec:
     """Return a backup's spec with the identifiers of the restored VM.
 
@@ -27,12 +47,37 @@ def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -
     """
     if replaced is not None and replaced.generation_id:
         spec = replace(spec, generation_id=True)
-    return spec if keep_identity else with_smbios_of(spec, replaced or VmSpec())
+    if keep_identity:
+        return spec
+    if replaced is None:
+        return for_copy(spec)
+    # The VM keeps its own MACs, which the backup's guest can learn only from a seed.
+    if [nic.mac for nic in replaced.nics] != [nic.mac for nic in spec.nics]:
+        spec = for_copy(spec)
+    return with_smbios_of(spec, replaced)
 
 
 def with_smbios_of(spec: VmSpec, other: VmSpec) -> VmSpec:
     """Return `spec` with the SMBIOS UUID and serial number of `other`."""
     return replace(spec, smbios_uuid=other.smbios_uuid, smbios_serial=other.smbios_serial)
+
+
+def copy_warnings(original: VmSpec, copy: VmSpec) -> tuple[str, ...]:
+    """Return a warning if a restore or an archive's import gives an imported guest a seed."""
+    if original.cloud_init_seed is copy.cloud_init_seed:
+        return ()
+    return (f"{copy.name} is a new machine with its own cloud-init seed: {FIRST_BOOT_EFFECTS}",)
+
+
+def seed_warnings(
+    old: VmSpec, new: VmSpec, *, had_user_data: bool, has_user_data: bool
+) -> Iterator[str]:
+    """Yield a warning if a change adds the seed."""
+    if new.has_seed(has_user_data=has_user_data) and not old.has_seed(has_user_data=had_user_data):
+        yield (
+            f"{new.name} gets a cloud-init seed at its next start, so {FIRST_BOOT_EFFECTS}: to "
+            f"prevent that, undo this change, or {DISABLE_CLOUD_INIT}"
+        )
 
 
 def change_warnings(old: VmSpec, new: VmSpec) -> Iterator[str]:

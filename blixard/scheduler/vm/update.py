@@ -362,6 +362,12 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
+            *identity.seed_warnings(
+                record.spec,
+                spec,
+                had_user_data=bool(before.user_data),
+                has_user_data=bool(fingerprint),
+            ),
         ),
     )
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms import conversion
+from blixard.foreign_vms import conversion, seed
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.prepare import CONCURRENCY
 from blixard.model import requests as r
@@ -24,7 +24,7 @@ from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
-from blixard.scheduler.vm import identity, nics
+from blixard.scheduler.vm import identity
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -67,16 +67,15 @@ def import_vm(
 async def _import_archive(
     ctx: CallContext, request: r.ImportVmRequest, reader: ArchiveReader, extra_disks: ExtraDisks
 ) -> r.VmReply:
-    """Import an ExportVm archive, with the caller's overrides and new identities for the NICs."""
+    """Import an ExportVm archive, with the caller's overrides."""
     manifest = await reader.read_manifest()
     if request.root_disk:
         raise invalid("root_disk", "an archive from vm export has only one disk: omit root_disk")
     spec = _with_name(manifest.spec, request.name or manifest.spec.name)
-    spec = replace(
-        spec, nics=conversion.assign_networks(nics.fresh_nics(spec.nics), request.networks)
-    )
-    spec = identity.without_used_smbios(ctx.node_ctx.state, spec)
-    spec = replace(spec, **import_overrides(request))
+    overrides = import_overrides(request)
+    spec = replace(spec, **overrides, **seed.implied_settings(overrides))
+    spec = identity.for_archive(ctx.node_ctx.state, spec)
+    spec = replace(spec, nics=conversion.assign_networks(spec.nics, request.networks))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
     state, tenant = ctx.node_ctx.state, ctx.new_owner() or DEFAULT
     nodes = sorted(state.nodes) if extra_disks.is_empty else [ctx.node_ctx.node]
@@ -91,6 +90,7 @@ async def _import_archive(
     registration = VmRegistration(
         ctx, spec, request.power, original_nics=manifest.spec.nics, layout=layout or None
     )
+    warnings += identity.copy_warnings(manifest.spec, spec)
     if request.dry_run:
         return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)
     outcome = await registration.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)

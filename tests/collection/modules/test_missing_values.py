@@ -60,7 +60,7 @@ HARMLESS = {
     "boot_order cpu_model hardware_revision devices video "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
-    "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 "
+    "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "
     "placement.prefer_apart placement.prefer_together protect.every "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
     "on_crash pool image_streaming stop_timeout wait_for wait_for_console node "

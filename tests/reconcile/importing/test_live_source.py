@@ -54,6 +54,7 @@ async def test_copy_continues_after_a_cut(daemons: Daemons, tmp_path: Path) -> N
             await adopt(client)
             await client.wait_vm(NAME, [WaitCondition.COPIED], timeout_seconds=120)
             vm, volume = await client.vm(NAME), await client.volume(f"disk2-{NAME}")
+    assert not vm.spec.has_seed(has_user_data=False)
     layout = Layout(daemon.data_dir)
     for label, path in (
         ("scsi0", layout.root_disk(vm.uuid)),

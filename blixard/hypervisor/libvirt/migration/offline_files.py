@@ -171,6 +171,7 @@ def _domain_files(root: Element) -> Iterator[Path]:
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
     directory = domain_directory(root)
+    seeds.add(str(VmFiles(directory).seed))  # also exists if it is not attached
     # The directory may have an obsolete copy of a root disk that has moved to a storage pool.
     for path in sorted({*directory.iterdir()} - {VmFiles(directory).disk} | {Path(disk)}):
         if is_shared(path) or (path.is_file() and str(path) not in seeds):

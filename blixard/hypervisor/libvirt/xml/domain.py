@@ -150,7 +150,7 @@ def domain_xml(
     _add_board(root, domain, accelerator)
     devices = SubElement(root, "devices")
     _add_overlay(devices, domain, cache)
-    if domain.seed is not None:
+    if domain.seed is not None and domain.seed.is_attached:
         _add_seed(devices, domain.seed, domain.disk_bus)
     add_disks(devices, domain.disks, cache.value, domain.disk_bus)
     add_drives(devices, domain)

@@ -641,7 +641,19 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      quiesce_replicas: &id060
+      cloud_init_seed: &id060
+        description:
+          - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config
+            or DNS servers. An import selects auto, because a new seed makes cloud-init replace the guest''s
+            addresses and SSH host keys. A clone does not inherit the setting. Changes take effect at
+            the next start.'
+          - The default for a new VM is V(always).
+        type: str
+        choices:
+          - always
+          - auto
+        version_added: 0.18.0
+      quiesce_replicas: &id061
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -652,7 +664,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id061
+      quiesce_backups: &id062
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -662,7 +674,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id062
+      ha: &id063
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -676,7 +688,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id063
+      max_loss: &id064
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -685,7 +697,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id064
+      on_crash: &id065
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -695,7 +707,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id065
+      autostart: &id066
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -705,13 +717,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id066
+      autostart_order: &id067
         description:
           - Start order after hosts boot. VMs with a lower number start first, also on other hosts, and
             VMs with the same number start together.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id067
+      autostart_delay: &id068
         description:
           - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
@@ -777,12 +789,13 @@ options:
       hardware_revision: *id057
       devices: *id058
       video: *id059
-      quiesce_replicas: *id060
-      quiesce_backups: *id061
-      ha: *id062
-      max_loss: *id063
-      on_crash: *id064
-      autostart: *id065
-      autostart_order: *id066
-      autostart_delay: *id067
+      cloud_init_seed: *id060
+      quiesce_replicas: *id061
+      quiesce_backups: *id062
+      ha: *id063
+      max_loss: *id064
+      on_crash: *id065
+      autostart: *id066
+      autostart_order: *id067
+      autostart_delay: *id068
 """

@@ -337,6 +337,18 @@ options:
       - vga
       - none
     version_added: 0.18.0
+  cloud_init_seed:
+    description:
+      - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config
+        or DNS servers. An import selects auto, because a new seed makes cloud-init replace the guest''s
+        addresses and SSH host keys. A clone does not inherit the setting. Changes take effect at the
+        next start.'
+      - The default for a new VM is V(always).
+    type: str
+    choices:
+      - always
+      - auto
+    version_added: 0.18.0
   quiesce_replicas:
     description:
       - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if the

@@ -58,6 +58,7 @@ SPEC_FIELDS = {
     'hardware_revision': 'hardware_revision',
     'devices': 'devices',
     'video': 'video',
+    'cloud_init_seed': 'cloud_init_seed',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
