@@ -21,7 +21,7 @@ from tests.support.programs.daemon import ANY_PORT, DaemonProcess, scratch_direc
 from tests.support.programs.released_versions import extract_version
 from tests.support.security.sign_in import redeem
 from tests.support.waiting import wait_until
-from tests.system.compatibility import timeless
+from tests.system.compatibility import timeless, work_0_17
 from tests.system.compatibility.cluster_0_13 import populated_cluster
 from tests.system.compatibility.version import (
     RELEASES,
@@ -29,12 +29,14 @@ from tests.system.compatibility.version import (
     V0_5,
     V0_10,
     V0_16,
+    V0_17,
     Release,
     rewrite_paths,
     run_workload,
     run_workload_0_10,
     run_workload_0_13,
     run_workload_0_16,
+    run_workload_0_17,
 )
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
@@ -110,8 +112,11 @@ async def _surviving_voter(
     """The last of three voters, with pools and an encrypted store. Node n2 died with armed VMs."""
 
     def finish(voter: DaemonProcess) -> None:
-        if release is V0_16:
+        if release in {V0_16, V0_17}:
             run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
+        if release is V0_17:
+            directories = str(voter.data_dir), str(root / "nas")
+            run_workload_0_17(old_version, "fill", voter.endpoint, *directories)
         link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
         (voter.data_dir / "session").write_text(redeem(voter, link)["token"])
         cluster.daemons["n2"].kill()
@@ -130,9 +135,12 @@ async def _surviving_voter(
             )
         for file, run in (("seen.json", run_workload), ("seen-0.13.json", run_workload_0_13)):
             (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
-        if release is V0_16:
+        if release in {V0_16, V0_17}:
             seen = run_workload_0_16(old_version, "look", voter.endpoint)
             (voter.data_dir / "seen-0.16.json").write_text(seen)
+        if release is V0_17:
+            seen = run_workload_0_17(old_version, "look", voter.endpoint)
+            (voter.data_dir / "seen-0.17.json").write_text(seen)
         voter.stop()
         (voter.data_dir / "permits").unlink()  # a link into the run directory
         (root / "token").rename(work / "token")
@@ -143,6 +151,8 @@ async def _surviving_voter(
     timeless.backdate(old_version)
     # The long lease keeps the VMs of n2 from failing over before a test asks for that.
     settings = SETTINGS | timeless.SETTINGS | {"ha.lease_seconds": "3600"}
+    if release is V0_17:
+        settings |= work_0_17.SETTINGS
     async with populated_cluster(old_version, root, settings) as cluster:
         await asyncio.to_thread(finish, cluster.daemons["n1"])
     return cluster.daemons["n1"]

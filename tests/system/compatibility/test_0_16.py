@@ -32,6 +32,7 @@ PLAY = """
 """
 
 
+@pytest.mark.long
 def test_old_deleted_and_protected_vms_are_usable(daemons: Daemons) -> None:
     daemon = start_on_release_data(daemons(), V0_16)
     before = json.loads((daemon.data_dir / "seen-0.16.json").read_text())

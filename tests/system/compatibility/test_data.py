@@ -18,11 +18,14 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.waiting import wait_until
+from tests.system.compatibility import work_0_17
 from tests.system.compatibility.version import (
     RELEASES,
     ROOT_MARK,
     V0_5,
     V0_10,
+    V0_16,
+    V0_17,
     Release,
     rewrite_paths,
     run_in_directory,
@@ -62,11 +65,18 @@ def start_on_release_data(
         daemon.settings["backup.keys"] = f"nas={daemon.root}/nas.key"
     if (daemon.root / "pools").exists():
         daemon.prelude = run_in_directory(daemon.root)
+    if release is V0_17:
+        daemon.settings |= work_0_17.SETTINGS
     daemon.start()
     return daemon
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
+@pytest.mark.parametrize(
+    "release",
+    # The data of 0.17.0 has every kind of resource that the data of 0.16.0 has.
+    [pytest.param(each, marks=pytest.mark.long if each is V0_16 else ()) for each in RELEASES],
+    ids=lambda release: release.version,
+)
 def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Release) -> None:
     daemon = start_on_release_data(daemons(), release)
     before = json.loads((daemon.data_dir / "seen.json").read_text())
@@ -79,6 +89,8 @@ def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Rel
         for vm in replies["vms"]:
             for key in ("state", "message", "target", "starts", "loss_seconds"):
                 (vm["status"].get("ha") or {}).pop(key, None)  # a forecast, which is not stored
+            for key in ("done_bytes", "total_bytes", "error"):
+                (vm["status"].get("live_copy") or {}).pop(key, None)  # the copy is tried again
             replication = vm["status"].get("protection") or {}
             for part in (replication, *replication.get("copies", ())):
                 for key in ("age_seconds", "late", "message"):

@@ -1,6 +1,6 @@
 """The current daemon uses the resources that version 0.13.0 has added.
 
-The data is that of node n1, from 0.13.0 or 0.16.0. Node n2 was killed while it ran two armed VMs.
+The data is that of node n1, from 0.13.0 or later. Node n2 was killed while it ran two armed VMs.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from tests.support.security.sign_in import token_client
 from tests.support.waiting import wait_until
 from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks
 from tests.system.compatibility.test_data import differences, start_on_release_data
-from tests.system.compatibility.version import V0_13, V0_16
+from tests.system.compatibility.version import V0_13, V0_16, V0_17
 from tests.system.compatibility.work_0_13 import HA_VMS, describe, pool_disks
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(
-    params=[pytest.param(V0_13, marks=pytest.mark.long), V0_16], ids=lambda release: release.version
+    params=[*(pytest.param(older, marks=pytest.mark.long) for older in (V0_13, V0_16)), V0_17],
+    ids=lambda release: release.version,
 )
 def upgraded(daemons: Daemons, request: pytest.FixtureRequest) -> DaemonProcess:
     return start_on_release_data(daemons(), request.param)
@@ -80,7 +81,7 @@ def test_old_encrypted_store_is_restored_and_continued(upgraded: DaemonProcess) 
         )
         check_disks(pool_disks(client, upgraded.root / "pools", "again"))
         assert client.backup_vm("app").incremental
-        assert not any(item.problem for item in client.verify_vm_backups())
+        assert not any(item.problem for item in client.verify_vm_backups("app"))
     files = [path for path in (upgraded.root / "nas").rglob("*") if path.is_file()]
     assert not any(b"second" in path.read_bytes() for path in files)
 
