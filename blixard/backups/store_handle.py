@@ -327,7 +327,10 @@ def unresponsive_error(name: str, path: Path | StorePath) -> BlixardError:
 
 def _file_system_error(name: str, path: StorePath, error: OSError) -> BlixardError:
     if isinstance(error, DisconnectedError):
-        message = f"the IO process of backup store {name} exited during this job: try again"
+        message = (
+            f"the IO process of backup store {name} exited during this job: try again. If another "
+            "version of Blixard was installed meanwhile, first run 'systemctl restart blixardd'"
+        )
         return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
     if isinstance(error, ReadOnlyError):
         message = (

@@ -63,10 +63,10 @@ class Connection:
         if self._is_read_only and request.operation not in _READS:
             raise ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
         protocol.send(self._stream, request, payload)
-        reply, payload_bytes = protocol.receive(self._stream, Reply)
+        reply, payload_bytes = protocol.receive_reply(self._stream)
         while reply.is_pending:
             self._report_progress()
-            reply, payload_bytes = protocol.receive(self._stream, Reply)
+            reply, payload_bytes = protocol.receive_reply(self._stream)
         if reply.message:
             raise BucketError(reply.message, reply.errno)
         if reply.errno:

@@ -10,17 +10,19 @@ from __future__ import annotations
 import errno
 import socket
 import struct
+import sys
 from collections.abc import Sequence
-from enum import IntEnum, auto
-from typing import TypeVar
+from enum import StrEnum, auto
 
 import msgspec
 
 from blixard.dataplane.sidecar.messages import Message
 
-T = TypeVar("T")
-
 _LENGTHS = struct.Struct("<IQ")
+_OTHER_VERSION = (
+    "another version of Blixard was installed after blixardd started: run 'systemctl restart "
+    "blixardd' on the node, and try again"
+)
 
 
 class Connect(Message, frozen=True):
@@ -34,8 +36,13 @@ class Connect(Message, frozen=True):
     bucket_file: bytes = b""
 
 
-class Operation(IntEnum):
-    """A file operation. The methods of `StorePath` and `StoreFile` describe each operation."""
+class Operation(StrEnum):
+    """A file operation. The methods of `StorePath` and `StoreFile` describe each operation.
+
+    A daemon whose files were replaced starts the IO process of another version, which refuses the
+    names that it does not know. An operation therefore needs a new name when its meaning changes.
+    Versions up to 0.17.0 send numbers, whose meanings differ between those versions.
+    """
 
     LIST = auto()
     LSTAT = auto()
@@ -77,8 +84,8 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
 class Reply(msgspec.Struct, frozen=True, array_like=True):
     """The result of a request. `errno` is 0 on success.
 
-    `message` is the text of a `BucketError`. A reply with `is_pending` only reports progress, and
-    another reply follows.
+    `message` is the text of a `BucketError` or of a refusal. A reply with `is_pending` only reports
+    progress, and another reply follows.
     """
 
     numbers: Sequence[int] = ()
@@ -115,14 +122,34 @@ def send(
         raise DisconnectedError from error
 
 
-def receive(connection: socket.socket, kind: type[T]) -> tuple[T, int]:
-    """Return the next message and the length of the payload after it.
+def receive_reply(connection: socket.socket) -> tuple[Reply, int]:
+    """Return the next reply and the length of the payload after it.
 
     :raises DisconnectedError: if the other process has closed the connection.
     """
+    message, payload_bytes = _receive_message(connection)
+    return msgspec.msgpack.decode(message, type=Reply), payload_bytes
+
+
+def receive_request(connection: socket.socket) -> tuple[Request, int]:
+    """Return the next request and the length of its payload. Refuse requests of other versions.
+
+    :raises DisconnectedError: if the other process has closed the connection.
+    """
+    while True:
+        message, payload_bytes = _receive_message(connection)
+        try:
+            return msgspec.msgpack.decode(message, type=Request), payload_bytes
+        except msgspec.ValidationError:
+            receive_bytes(connection, payload_bytes)
+            # Older daemons, such as 0.13.0, show only the errno, so the journal gets the remedy.
+            sys.stderr.write(f"refusing to access a backup store, because {_OTHER_VERSION}\n")
+            send(connection, Reply(errno=errno.EPROTONOSUPPORT, message=_OTHER_VERSION))
+
+
+def _receive_message(connection: socket.socket) -> tuple[bytes, int]:
     message_bytes, payload_bytes = _LENGTHS.unpack(receive_bytes(connection, _LENGTHS.size))
-    message = msgspec.msgpack.decode(receive_bytes(connection, message_bytes), type=kind)
-    return message, payload_bytes
+    return receive_bytes(connection, message_bytes), payload_bytes
 
 
 def receive_bytes(connection: socket.socket, count: int) -> bytes:

@@ -27,7 +27,7 @@ def serve(connection: socket.socket) -> None:
     open_files: set[int] = set()
     with connection, suppress(DisconnectedError):
         while True:
-            request, payload_bytes = protocol.receive(connection, Request)
+            request, payload_bytes = protocol.receive_request(connection)
             payload = _receive_payload(connection, payload_bytes)
             try:
                 reply, data = _execute(request, payload, open_files)

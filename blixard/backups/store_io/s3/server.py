@@ -33,7 +33,7 @@ def serve(connection: socket.socket, bucket_file: Path) -> None:
 
 
 def _answer_request(connection: socket.socket, job: _Job, worker: ThreadPoolExecutor) -> None:
-    request, payload_bytes = protocol.receive(connection, Request)
+    request, payload_bytes = protocol.receive_request(connection)
     result = worker.submit(job.execute, request, protocol.receive_bytes(connection, payload_bytes))
     # A long listing or a slow upload must not look like a hung server to the daemon.
     while not wait([result], _PROGRESS_SECONDS).done:
