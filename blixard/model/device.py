@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 DEVICES_LEVEL = 21
 """From this feature level on, nodes report their devices, and VMs can ask for device classes."""
+GRAPHICS_CARDS_LEVEL = 22
+"""From this feature level on, nodes report `HostDevice.gpu`."""
 DEVICES_PER_VM_MAX = 8
 ALL_TENANTS = "*"
 
@@ -31,6 +35,8 @@ class HostDevice(Value, frozen=True):
     :param is_network: whether the device is a network adapter.
     :param blocker: why no guest may have the device, such as ``it holds the host's disk sda``, or
         ''. A blocker applies to the device's whole IOMMU group.
+    :param gpu: the PCI address of the GPU on the same card, if that GPU is in another IOMMU group.
+        A guest needs all functions of the card, because QEMU otherwise cannot reset the card.
     """
 
     bus: DeviceBus = DeviceBus.PCI
@@ -42,6 +48,7 @@ class HostDevice(Value, frozen=True):
     physical_function: str = ""
     is_network: bool = False
     blocker: str = ""
+    gpu: str | UnsetType = UNSET
 
     @property
     def identity(self) -> tuple[str, str, str]:
@@ -50,13 +57,20 @@ class HostDevice(Value, frozen=True):
 
 
 DeviceGroup = tuple[HostDevice, ...]
-"""The unit of allocation: one USB device, or all functions of one IOMMU group."""
+"""The unit of allocation: one USB device, or all functions of one IOMMU group or graphics card."""
+
+
+def without_companions(group: DeviceGroup) -> DeviceGroup:
+    """Return a group without the functions that belong to it only because of their GPU."""
+    addresses = {device.address for device in group}
+    return tuple(device for device in group if device.gpu not in addresses)
 
 
 class DeviceAssignment(Value, frozen=True):
     """What a VM holds on one node for one entry of `VmSpec.devices`.
 
-    :param devices: one USB device, or all functions of one IOMMU group, sorted by address.
+    :param devices: one USB device, or all functions of one IOMMU group or graphics card, sorted by
+        address.
     :param mac: the MAC address for a virtual function of a network adapter, or ''. The VM keeps the
         address on every node.
     """
@@ -89,8 +103,11 @@ class DeviceClassSpec(Value, frozen=True):
         return tenant in self.tenants or ALL_TENANTS in self.tenants
 
     def selects(self, node: str, group: DeviceGroup) -> bool:
-        """Return whether the class includes a group. One matching device is sufficient."""
-        return any(self._matches(node, device) for device in group)
+        """Return whether the class includes a group. One matching device is sufficient.
+
+        A class for only the audio function of a card gives no access to a GPU in another group.
+        """
+        return any(self._matches(node, device) for device in without_companions(group))
 
     def _matches(self, node: str, device: HostDevice) -> bool:
         if device.bus is not self.bus or device.id not in self.ids:

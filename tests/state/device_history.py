@@ -9,7 +9,7 @@ from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, Re
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, VmSpec, VmState
 from tests.state.ha_history import Log
-from tests.support.devices import AUDIO, GPU, NIC, VIRTUAL_FUNCTION, cards
+from tests.support.devices import AUDIO, GPU, NIC, VIRTUAL_FUNCTION, cards, split_card
 
 
 def append_device_commands(entries: list[bytes]) -> None:
@@ -39,7 +39,7 @@ def append_device_commands(entries: list[bytes]) -> None:
     log.refuse(DropDeviceClass(name="gpu"))
     log.accept(DropDeviceClass(name="audio"))
     log.accept(c.ReportVm(uuid=holder.uuid, report=VmReport(state=VmState.STOPPED)), "h2")
-    log.accept(ReportDevices(devices=(*cards(2), VIRTUAL_FUNCTION)), "h2")
+    log.accept(ReportDevices(devices=(*split_card(2), VIRTUAL_FUNCTION)), "h2")
     start = c.ChangeVm(uuid=holder.uuid, expect_revision=1, spec=holder.spec, power=Power.RUNNING)
     log.accept(start)
     spec_without_gpu = replace(holder.spec, devices=("nic",))

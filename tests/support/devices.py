@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+from msgspec.structs import replace
+
 from blixard.model.device import DeviceBus, DeviceClassSpec, HostDevice
 from blixard.state.cluster import ClusterState
 
@@ -28,6 +30,13 @@ def cards(*slots: int) -> tuple[HostDevice, ...]:
         for slot in slots
         for function, spec in enumerate((GPU, AUDIO))
     )
+
+
+def split_card(slot: int, *, is_linked: bool = True) -> tuple[HostDevice, ...]:
+    """Return a card with two IOMMU groups. Feature level 21 does not link its functions."""
+    gpu, audio = cards(slot)
+    audio = replace(audio, iommu_group=str(100 + slot))
+    return gpu, replace(audio, gpu=gpu.address) if is_linked else audio
 
 
 def dongle(port: int, serial: str = "A1") -> HostDevice:

@@ -26,7 +26,7 @@ Node = Annotated[
 async def list_(session: Session, node: Node = None) -> None:
     """List the hosts' devices and the VMs that hold them.
 
-    GROUP is the IOMMU group. A VM always gets all devices of a group.
+    GROUP is the IOMMU group. A VM always gets all devices of a group or of a graphics card.
 
     Examples:
         blixard device list --node node1

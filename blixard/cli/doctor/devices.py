@@ -39,7 +39,13 @@ def _card(interface: Path, wanted: int) -> SriovCard:
         count=len(functions),
         is_up=is_interface_up(interface),
         shares_groups=any(groups) and len(set(groups)) < len(groups),
+        is_bridged=_is_bridged(interface),
     )
+
+
+def _is_bridged(interface: Path) -> bool:
+    """Return whether an interface is a bridge's port, directly or through a bond or a VLAN."""
+    return (interface / "brport").exists() or any(map(_is_bridged, interface.glob("upper_*")))
 
 
 def check_iommu(facts: Facts) -> Iterator[Finding]:
@@ -92,6 +98,8 @@ def _judge_card(card: SriovCard) -> tuple[str, str]:
             f"{summary}, which do not have separate IOMMU groups",
             "enable ACS in the firmware, or move the card to another slot",
         )
+    if card.is_bridged:  # No warning, because the guests may not need to reach each other.
+        summary += ", which may not reach this host's guests on the card's bridge"
     return summary, ""
 
 

@@ -269,6 +269,7 @@ class SriovCard:
     count: int
     is_up: bool
     shares_groups: bool
+    is_bridged: bool
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -48,7 +48,7 @@ def _mismatch(
         return found.blocker
     # Compare the members, because the groups are numbered again at each boot.
     members = {other.address for other in inventory if other.iommu_group == found.iommu_group}
-    if members != {assigned.address for assigned in assignment.devices}:
+    if not members.issubset(assigned.address for assigned in assignment.devices):
         return f"its IOMMU group now consists of {', '.join(sorted(members))}"
     return ""
 

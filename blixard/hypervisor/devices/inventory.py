@@ -5,8 +5,10 @@ Sources: the kernel's Documentation/ABI/testing/sysfs-bus-pci and stable/sysfs-b
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from blixard.hypervisor.devices.host_usage import used_devices
 from blixard.hypervisor.devices.sysfs import (
@@ -24,6 +26,7 @@ NO_IOMMU = "it has no IOMMU group"
 
 _TEXT_MAX = 126  # the longest string that a USB descriptor holds
 _PCI_NETWORK, _PCI_BRIDGES, _PCI_TO_PCI_BRIDGE, _PCI_ISA_BRIDGE = "0x02", "0x06", "0x0604", "0x0601"
+_PCI_DISPLAY = "0x03"
 _USB_HUB = "09"
 _USB_INTERFACE_DESCRIPTOR = b"\x09\x04"  # length and type
 # Class, subclass and protocol of ECM, EEM, NCM, MBIM and RNDIS.
@@ -37,7 +40,8 @@ def read_devices(root: Path = ROOT) -> tuple[HostDevice, ...]:
     """
     with file_errors("reading the host's devices"):
         used = used_devices(root)
-        return (*_pci_devices(root, _claimed_controllers(root) | used), *_usb_devices(root, used))
+        functions = list(_pci_devices(root, _claimed_controllers(root) | used))
+        return (*_linked_to_gpus(root, functions), *_usb_devices(root, used))
 
 
 def usb_numbers(port: str, root: Path = ROOT) -> tuple[str, str]:
@@ -72,6 +76,32 @@ def _pci_devices(root: Path, used: Mapping[Path, str]) -> Iterator[HostDevice]:
             is_network=kind.startswith(_PCI_NETWORK),
             blocker=used.get(resolve(path)) or _pci_blocker(path, kind),
         )
+
+
+def _linked_to_gpus(root: Path, functions: Sequence[HostDevice]) -> Iterator[HostDevice]:
+    """Set `gpu` in the functions of a graphics card that are outside the GPU's IOMMU group.
+
+    An integrated GPU shares its slot with the host's USB controllers and security processor. Those
+    have another vendor ID, and a group that contains any of them stays with the host.
+    """
+
+    def card_of(device: HostDevice) -> tuple[str, str, str]:
+        return device.address.partition(".")[0], device.id[:4], device.physical_function
+
+    gpus = {
+        card_of(device): device
+        for device in functions
+        if device.address.endswith(".0")
+        and not device.physical_function
+        and read_text(root / "sys/bus/pci/devices" / device.address / "class")[:4] == _PCI_DISPLAY
+    }
+    for device in functions:
+        gpu = gpus.get(card_of(device))
+        group = (other for other in functions if other.iommu_group == device.iommu_group)
+        if gpu and all(other is not gpu and card_of(other) == card_of(gpu) for other in group):
+            yield replace(device, gpu=gpu.address)
+        else:
+            yield device
 
 
 def _is_passive_bridge(path: Path, kind: str) -> bool:

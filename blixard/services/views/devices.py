@@ -67,7 +67,10 @@ def class_warnings(state: ClusterState, spec: DeviceClassSpec) -> Iterator[str]:
         for device in group
         if not spec.selects(node, (device,))
     ]:
-        yield f"a VM gets a whole IOMMU group, so the class also includes {', '.join(others)}"
+        yield (
+            "a VM gets a whole IOMMU group or graphics card, so the class also includes "
+            + ", ".join(others)
+        )
 
 
 def node_devices(state: ClusterState, node: str) -> Iterator[NodeDevice]:

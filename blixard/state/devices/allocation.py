@@ -6,7 +6,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from blixard.model.device import DeviceAssignment, DeviceGroup
+from blixard.model.device import DeviceAssignment, DeviceGroup, without_companions
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import inventory
@@ -38,7 +38,24 @@ def allocate(
         ]
         if ranked:
             chosen[options[name][min(ranked)[1]]] = name
+    for name in (Counter(vm.spec.devices) - Counter(chosen.values())).elements():
+        chosen = _with_function_of_card(state, vm, node, name, chosen)
     return as_assignments(vm, node, ((name, group) for group, name in chosen.items()))
+
+
+def _with_function_of_card(
+    state: ClusterState, vm: VmRecord, node: str, name: str, chosen: dict[DeviceGroup, str]
+) -> dict[DeviceGroup, str]:
+    """Serve the class `name` from a chosen graphics card, for a VM that lists each function."""
+    for card, card_class in chosen.items():
+        companions = [device for device in card if device not in without_companions(card)]
+        for companion in companions if card_class != name else ():
+            part = tuple(device for device in card if device.iommu_group == companion.iommu_group)
+            if may_use(state, vm, node, name, part):
+                rest = tuple(device for device in card if device not in part)
+                kept = {rest if group == card else group: held for group, held in chosen.items()}
+                return kept | {part: name}
+    return chosen
 
 
 def _rank(group: DeviceGroup, name: str, held: Sequence[DeviceAssignment]) -> tuple[int, int]:
@@ -88,5 +105,5 @@ def missing_classes(vm: VmRecord, assignments: Iterable[DeviceAssignment]) -> li
 
 def without(free: Iterable[DeviceGroup], assignments: Assignments) -> list[DeviceGroup]:
     """Return the groups that remain free after the assignments."""
-    taken = {assignment.devices for assignment in assignments}
-    return [group for group in free if group not in taken]
+    taken = {device for assignment in assignments for device in assignment.devices}
+    return [group for group in free if taken.isdisjoint(group)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from blixard.model.device import DeviceBus, DeviceClassSpec, DeviceGroup
+from blixard.model.device import DeviceBus, DeviceClassSpec, DeviceGroup, without_companions
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.node_load import ZERO_LOAD
@@ -13,10 +13,37 @@ from blixard.state.indexes.node_load import ZERO_LOAD
 
 def groups_on(state: ClusterState, node: str) -> list[DeviceGroup]:
     """Return all devices of a node in their groups, sorted by address."""
-    groups = defaultdict(list)
+    groups, gpu_groups = defaultdict(list), _gpu_groups(state, node)
     for device in sorted(state.devices.get(node, ()), key=lambda device: device.address):
-        groups[device.bus, device.iommu_group or device.address].append(device)
+        number = gpu_groups.get(device.address, device.iommu_group)
+        groups[device.bus, number or device.address].append(device)
     return [tuple(group) for group in groups.values()]
+
+
+def _gpu_groups(state: ClusterState, node: str) -> dict[str, str]:
+    """Map the address of each function that is assigned with a GPU to that GPU's IOMMU group.
+
+    A function that a VM holds as a device of its own stays separate, so that the VM still starts.
+    """
+    devices = state.devices.get(node, ())
+    if not any(device.gpu for device in devices):
+        return {}
+    numbers = {device.address: device.iommu_group for device in devices}
+    holdings = {
+        device.identity: {other.address for other in group}
+        for _, group in held_groups(state, node)
+        for device in group
+    }
+    separate = {
+        device.iommu_group
+        for device in devices
+        if device.identity in holdings and device.gpu not in holdings[device.identity]
+    }
+    return {
+        device.address: numbers.get(device.gpu, device.iommu_group)
+        for device in devices
+        if device.gpu and device.iommu_group not in separate
+    }
 
 
 def group_blocker(group: DeviceGroup) -> str:
@@ -38,8 +65,15 @@ def identities(group: DeviceGroup) -> frozenset[tuple[str, str, str]]:
 
 
 def is_among(group: DeviceGroup, groups: Iterable[DeviceGroup]) -> bool:
-    """Return whether one of `groups` consists of exactly the devices of `group`."""
-    return identities(group) in map(identities, groups)
+    """Return whether one of `groups` consists of exactly the devices of `group`.
+
+    A GPU that was assigned without the other functions of its card counts as that card.
+    """
+    whole, main = identities(group), identities(without_companions(group))
+    return any(
+        identities(other) == whole or identities(without_companions(other)) == main
+        for other in groups
+    )
 
 
 def has_same_serial(first: DeviceGroup, second: DeviceGroup) -> bool:

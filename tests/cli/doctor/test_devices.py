@@ -56,3 +56,17 @@ def test_warning(tmp_path: Path, file: str, text: str, warning: str) -> None:
 def test_function_in_the_group_of_its_card_is_reported(tmp_path: Path) -> None:
     prepare_host(tmp_path, function_group="1")
     assert "separate IOMMU groups" in warnings(tmp_path)
+
+
+def test_card_below_a_bridge_gets_a_note_but_no_warning(tmp_path: Path) -> None:
+    def has_note() -> bool:
+        findings = run_checks(replace(GOOD, devices=gather(tmp_path)))
+        return any("guests on the card's bridge" in finding.message for finding in findings)
+
+    prepare_host(tmp_path)
+    tree = SysfsTree(tmp_path)
+    bond = tree.write("sys/devices/virtual/net/bond0")
+    tree.link("sys/class/net/eno1/upper_bond0", bond)
+    assert not has_note()
+    tree.write(bond / "brport")
+    assert (has_note(), warnings(tmp_path)) == (True, "")

@@ -20,6 +20,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.machine_layout import MachineLayout, root_ports
 from tests.hypervisor.hosts import FakeHost
 from tests.hypervisor.values import example_domain
+from tests.support.devices import split_card
 
 GPU, VF, DONGLE = INVENTORY = simulated_devices(
     ("pci:10DE:2236", "vf:8086:10ca", "usb:0529:0001:<A&1>")
@@ -45,6 +46,13 @@ ASSIGNMENTS = (
 def test_changed_device_is_refused(inventory: tuple[HostDevice, ...], cause: str) -> None:
     with pytest.raises(BlixardError, match=cause):
         check_assignments(ASSIGNMENTS, inventory)
+
+
+def test_card_with_two_iommu_groups_is_accepted() -> None:
+    check_assignments([DeviceAssignment(devices=split_card(1))], split_card(1))
+    stranger = replace(split_card(1)[1], address="0000:09:00.0")
+    with pytest.raises(BlixardError, match="IOMMU group now consists"):
+        check_assignments([DeviceAssignment(devices=split_card(1))], (*split_card(1), stranger))
 
 
 async def test_one_fake_guest_at_a_time_gets_a_device(fake_host: FakeHost) -> None:

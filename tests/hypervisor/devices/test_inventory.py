@@ -57,6 +57,31 @@ def test_virtual_function_is_free_and_its_parent_is_not(tree: SysfsTree, is_upli
     assert (function.physical_function, function.is_network, function.blocker) == (CARD, True, "")
 
 
+@pytest.mark.parametrize(
+    ("functions", "linked"),
+    [
+        pytest.param("0300:1002:1 0403:1002:2", "1", id="Radeon"),
+        pytest.param("0300:1002:1 0403:1002:2 0c03:1002:3 0c80:1002:4", "123", id="with USB-C"),
+        pytest.param("0300:10de:1 0403:10de:1", "", id="one group"),
+        pytest.param("0300:1002:1 0403:1002:2 1080:1022:3 0c03:1022:4", "1", id="integrated"),
+        pytest.param("0300:1002:1 0403:1002:2 0c03:1022:2", "", id="grouped with the host's USB"),
+        pytest.param("0200:8086:1 0200:8086:2", "", id="network card"),
+    ],
+)
+def test_functions_of_a_card_name_their_gpu(tree: SysfsTree, functions: str, linked: str) -> None:
+    for number, function in enumerate(functions.split()):
+        kind, vendor, group = function.split(":")
+        tree.write(tree.pci(f"0000:01:00.{number}", f"0x{kind}00", group), vendor=f"0x{vendor}")
+    tree.write(tree.pci(OTHER, "0x040300", "9"), vendor="0x1002")
+    found = {device.address[-1]: device.gpu for device in read_devices(tree.root) if device.gpu}
+    assert found == dict.fromkeys(linked, CARD)
+
+
+def test_virtual_functions_of_a_gpu_are_separate_devices(tree: SysfsTree) -> None:
+    tree.virtual_function(tree.pci(CARD, "0x030000"), "0000:01:00.1", "2")
+    assert [bool(device.gpu) for device in read_devices(tree.root)] == [False, False]
+
+
 def test_port_of_a_bond_is_blocked_while_it_is_down(tree: SysfsTree) -> None:
     port = tree.interface(tree.pci(CARD), "eno1")
     assert blockers(tree) == {}

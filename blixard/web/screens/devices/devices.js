@@ -18,6 +18,7 @@ const locationOf = ({ node, device }) => `${node}/${device.address}`;
 function details({ device }) {
   const facts = [
     device.iommu_group && `IOMMU group ${device.iommu_group}`,
+    device.gpu && `assigned with the GPU ${device.gpu}`,
     device.physical_function && `virtual function of ${device.physical_function}`,
     device.serial && `serial number ${device.serial}`,
   ];
