@@ -66,7 +66,7 @@ class HostShutdown:
         notify(f"EXTEND_TIMEOUT_USEC={int(limit * 1e6)}", "STATUS=shutting the guests down")
         if runtime.lease_loop is not None:
             runtime.lease_loop.announce_shutdown()
-        work = [self._follow_peers()]
+        work = [runtime.shutdown_report_loop.report(is_shutting_down=True), self._follow_peers()]
         # A daemon that is still starting leaves the guests to libvirt-guests.
         if (loops := runtime.vm_loops) is not None:
             self._guests = GuestShutdown(loops.ports, self._began_at + plan.seconds, self._is_due)

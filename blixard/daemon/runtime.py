@@ -63,6 +63,7 @@ from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
 from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.host.qemu_loop import QemuLoop
+from blixard.reconcile.host.shutdown_report_loop import ShutdownReportLoop
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
@@ -304,6 +305,9 @@ class NodeRuntime:
         self._state_check_loop = StateCheckLoop(
             member_ports, node.machine, settings.consensus.state_check_seconds, on_failure
         )
+        self.shutdown_report_loop = ShutdownReportLoop(
+            name, state=state, propose=node.propose, on_failure=on_failure
+        )
         self._notification_loops = NotificationLoops(
             node,
             membership,
@@ -408,6 +412,7 @@ class NodeRuntime:
                 self._image_loop,
                 self.cluster_loops,
                 self._state_check_loop,
+                self.shutdown_report_loop,
                 self._offsite_loop,
                 self._findings_loop,
                 self._operation_loop,

@@ -126,6 +126,7 @@ class Daemon:
             await node.registration.register(witness_description(self.settings.node.name))
         await node.wait_for_membership()
         await self._record_name()  # the first node has only now become a member
+        await runtime.shutdown_report_loop.report(is_shutting_down=False)
         node.not_ready_reason = ""
         self._start_tasks(runtime)
         _log.info("ready", node=self.settings.node.name, **self.addresses)

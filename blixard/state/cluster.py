@@ -111,6 +111,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `security_groups` holds the security groups by name. `health` holds the reports of the nodes
     that have a fault. `deleted_vms` holds the retained VMs by UUID, and `vm_retention_seconds` is
     the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
+    `host_shutdowns` holds the members that have announced a host shutdown, and have not returned.
     `devices` holds the PCI and USB devices by node, and `device_classes` the classes by name.
     """
 
@@ -154,6 +155,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     rooms: HashTrieMap[str, RoomRecord] = HashTrieMap()
     cordons: HashTrieMap[str, CordonRecord] = HashTrieMap()
     wrong_clocks: HashTrieSet[str] = HashTrieSet()
+    host_shutdowns: HashTrieSet[str] = HashTrieSet()
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()

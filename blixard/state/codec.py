@@ -100,6 +100,7 @@ class Snapshot(Value, frozen=True):
     rooms: list[RoomRecord] | UnsetType = UNSET
     cordons: list[CordonRecord] | UnsetType = UNSET
     wrong_clocks: list[str] | UnsetType = UNSET
+    host_shutdowns: list[str] | UnsetType = UNSET
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
     schedules: list[ScheduleRecord] | UnsetType = UNSET
     runs: list[RunRecord] | UnsetType = UNSET
@@ -195,6 +196,7 @@ def _tables(state: ClusterState) -> dict[str, object]:
             balancing=UNSET if state.balancing == BalancingRecord() else state.balancing,
             rooms=sorted(state.rooms.values(), key=lambda record: record.node) or UNSET,
             cordons=sorted(state.cordons.values(), key=lambda record: record.node) or UNSET,
+            host_shutdowns=sorted(state.host_shutdowns) or UNSET,
             wrong_clocks=sorted(state.wrong_clocks) or UNSET,
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
@@ -301,6 +303,7 @@ def decode(data: bytes) -> ClusterState:
         balancing=snapshot.balancing or BalancingRecord(),
         rooms=HashTrieMap({record.node: record for record in snapshot.rooms or ()}),
         cordons=HashTrieMap({record.node: record for record in snapshot.cordons or ()}),
+        host_shutdowns=HashTrieSet(snapshot.host_shutdowns or ()),
         wrong_clocks=HashTrieSet(snapshot.wrong_clocks or ()),
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),

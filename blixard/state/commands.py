@@ -32,6 +32,7 @@ from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, Re
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
+from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
@@ -69,6 +70,7 @@ from blixard.state.nodes import (
     clock_skew,
     enrolments,
     health,
+    host_shutdown,
     members,
     nodes,
     restore_pause,
@@ -409,6 +411,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         state_check.audit_fields,
         level=STATE_CHECK_LEVEL,
     ),
+    ReportHostShutdown: CommandSpec(host_shutdown.report, "", level=HOST_SHUTDOWN_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
     ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
     c.PutPlatform: CommandSpec(

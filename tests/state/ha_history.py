@@ -17,6 +17,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import NodeHealth, ReportHealth
+from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import (
@@ -188,6 +189,9 @@ def _arming(log: Log) -> None:
     log.accept(ha.DisarmVms(uuids=("unarmed",)), "h1")
     log.accept(ha.ReleaseLease(host_shuts_down=True), "h1")
     _waits(log)
+    log.refuse(ReportHostShutdown(is_shutting_down=True), "stranger")
+    for is_shutting_down in (True, False):
+        log.accept(ReportHostShutdown(is_shutting_down=is_shutting_down), "h1")
     log.refuse(replace(_renewal(log), turn=2), "h1")
     log.accept(replace(_renewal(log, watchdog_ms=1000), lease_ms=1000), "h1")
 

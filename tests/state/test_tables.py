@@ -79,6 +79,7 @@ TABLES = {
     **dict.fromkeys(("image_rules", "placement_rules", "platforms"), Table("rules")),
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
     **dict.fromkeys(("launches", "boot_traces", "wrong_clocks", "removed_members"), Table("")),
+    "host_shutdowns": Table(""),
     # Clients poll GetBalancingStatus, because its usage figures are not in the state.
     "balancing": Table(""),
 }

@@ -54,6 +54,7 @@ from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, Re
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
+from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.levels import *
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
@@ -740,6 +741,7 @@ Body = (
     | SetImageRules
     | NoteSilence
     | ReportClock
+    | ReportHostShutdown
     | CheckState
     | ReportHealth
     | BeginHandover

@@ -37,7 +37,9 @@ def armed_vms(state: ClusterState, node: str) -> list[VmRecord]:
 def shutdown_reason(state: ClusterState, node: str) -> str:
     """Return a message if the node has announced the shutdown of its host, or ''."""
     lease = state.leases.get(node)
-    has_announced = lease is not None and lease.state is LeaseState.SHUT_DOWN
+    has_announced = node in state.host_shutdowns or (
+        lease is not None and lease.state is LeaseState.SHUT_DOWN
+    )
     return f"the host of node {node} is shutting down or off" if has_announced else ""
 
 

@@ -119,6 +119,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
     state = replace(
         state,
         wrong_clocks=state.wrong_clocks.discard(body.name),
+        host_shutdowns=state.host_shutdowns.discard(body.name),
         health=state.health.discard(body.name),
         devices=state.devices.discard(body.name),
         leases=state.leases.discard(body.name),

@@ -9,8 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.client.aio import AsyncClient
+from blixard.model.errors import BlixardError
 from blixard.model.ha import HaMode, HaState, LeaseState
-from blixard.model.vm import Power, WaitCondition
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.collection.modules.conftest import result_of
 from tests.daemon.ha.test_failover import SPEC, settings, until_all, until_status, upload_image
 from tests.support.clusters.daemons import Cluster
@@ -27,6 +28,32 @@ facts.is_shutting_down = lambda: True
 facts.boot_id = lambda: str(uuid.UUID(int=os.getpid()))
 """
 """Makes each stop of a daemon a shutdown of its host, and each start a boot."""
+
+
+async def test_shutdown_is_announced_without_a_lease() -> None:
+    with scratch_directory() as root:
+        async with (
+            Cluster(root, size=1, agents=1, prelude=WITH_HOST) as cluster,
+            AsyncClient(cluster.endpoint("n1")) as client,
+        ):
+
+            async def create(name: str, node: str = "") -> str:
+                spec = VmSpec(name=name, memory_mib=64, image="disk:1")
+                return (await client.create_vm(spec, power=Power.RUNNING, on_node=node)).node
+
+            (root / "disk").write_bytes(b"boot")
+            await client.upload_image(root / "disk", "disk", "1")
+            await create("first", "n1")
+            assert await asyncio.to_thread(cluster.daemons["a1"].stop) == 0
+            with pytest.raises(BlixardError, match="host of node a1 is shutting down"):
+                await create("second", "a1")
+            assert await create("second") == "n1"
+
+            assert await asyncio.to_thread(cluster.daemons["n1"].stop) == 0
+            for node in cluster.names:
+                await cluster.start_member(node)
+            assert await create("third", "n1") == "n1"
+            await until(lambda: create("fourth", "a1"), ignore=lambda error: "a1" in str(error))
 
 
 async def test_cold_start_without_one_host(settings: dict[str, str]) -> None:
