@@ -14,7 +14,7 @@ from itertools import chain
 
 import yaml
 
-from blixard.cloud_init import yaml_lint
+from blixard.cloud_init import other_formats, yaml_lint
 from blixard.cloud_init.first_boot import ARCHIVE, HEADER, PART_NAME, is_mime, kind_of
 from blixard.cloud_init.yaml_nodes import (
     InvalidYaml,
@@ -74,6 +74,8 @@ def problems(text: str) -> tuple[str, ...]:
 
 
 def _document_problems(text: str) -> tuple[str, ...]:
+    if found := tuple(other_formats.problems(text)):
+        return found
     kind = kind_of(text)
     if not kind:
         return _missing_header_problems(with_line_feeds(text))

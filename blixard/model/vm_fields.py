@@ -351,7 +351,8 @@ FIELDS: tuple[Field, ...] = (
         module_notes=(
             "Either a C(#cloud-config) document or a script. A mapping is converted to YAML that "
             "begins with C(#cloud-config). A mapping with the key C(ignition) is converted to "
-            "JSON.\n"
+            "JSON, and a Talos configuration to YAML without that header. Butane is refused: "
+            "convert it to Ignition's JSON first.\n"
             "User data may contain secrets, so it is neither logged nor returned. If cloud-init "
             "would be unable to parse the user data, the task prints a warning with the line "
             "number."

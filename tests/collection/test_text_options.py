@@ -34,6 +34,8 @@ PLAYBOOK = """\
         transport: "TRANSPORT"
         user_data: {ssh_pwauth: false, write_files: "{{ packages.write_files }}", packages: [nginx]}
     - blixard.core.vm: {name: web1, wait: false, user_data: {ignition: {version: 3.4.0}}}
+    - blixard.core.vm: {name: web1, wait: false, user_data: {version: v1alpha1, machine: {}}}
+    - blixard.core.vm: {name: web1, wait: false, user_data: {variant: fcos, version: 1.5.0}}
 """
 
 
@@ -47,7 +49,7 @@ def test_a_mapping_reaches_the_guest_as_yaml(
     done = play(playbook, BLIXARD_ENDPOINT=api.endpoint)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "WARNING" not in done.stdout + done.stderr
-    first, second, third = (request["spec"] for request in api.of(APPLY))
+    first, second, third, talos, butane = (request["spec"] for request in api.of(APPLY))
     assert first["user_data"].startswith("#cloud-config\n")
     assert user_data.problems(first["user_data"]) == ()
     assert yaml.safe_load(first["user_data"]) == {
@@ -59,6 +61,9 @@ def test_a_mapping_reaches_the_guest_as_yaml(
     assert network.problems(first["network_config"]) == ()
     assert yaml.safe_load(first["network_config"])["ethernets"]["lan"]["dhcp4"] is True
     assert json.loads(third["user_data"]) == {"ignition": {"version": "3.4.0"}}
+    assert talos["user_data"] == "machine: {}\nversion: v1alpha1\n"
+    # The daemon accepts Butane only if the text equals what an earlier version has stored.
+    assert butane["user_data"] == "#cloud-config\nvariant: fcos\nversion: 1.5.0\n"
 
 
 NUMBERS = """\

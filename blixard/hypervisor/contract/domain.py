@@ -119,6 +119,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     """Everything needed to run one VM on this host.
 
     :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
+    :param has_ignition: whether the guest also gets the seed's user-data through fw_cfg.
     :param directory: absolute path that holds the overlay, cloud-init seed, console log and
         firmware variables. undefine() removes the directory, so files that must outlive the domain
         belong elsewhere.
@@ -163,6 +164,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     disk_bus: DiskBus = DiskBus.VIRTIO
     clock: GuestClock = GuestClock.UTC
     tpm: bool = False
+    has_ignition: bool = False
     secure_boot: bool = False
     hyperv: bool = False
     drivers: Cdrom | None = None

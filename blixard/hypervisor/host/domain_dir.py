@@ -78,8 +78,15 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.overlay.is_streamed:
         await asyncio.to_thread(streaming_disk.begin, files)
-    if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
+    if domain.seed is None:
+        return
+    if await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
+    # The file exists for any user-data. An incoming guest, saved memory or a snapshot may date from
+    # earlier user-data for Ignition, and QEMU does not start if the file of an entry is missing.
+    ignition = domain.seed.user_data.encode() if domain.has_ignition else b""
+    if await asyncio.to_thread(_write_if_changed, files.ignition, ignition):
+        undo.push_async_callback(_unlink, str(files.ignition))
 
 
 def _prepare_pool(domain: Domain) -> None:
@@ -121,14 +128,17 @@ def _write_seed(seed: Seed) -> bool:
 
     An unchanged seed is not rewritten, because a guest may be reading it.
     """
-    path = Path(seed.path)
-    image = build_seed(seed)
+    return _write_if_changed(Path(seed.path), build_seed(seed))
+
+
+def _write_if_changed(path: Path, content: bytes) -> bool:
+    """Give a file this content, and return True if the file is new."""
     try:
         existing: bytes | None = path.read_bytes()
     except FileNotFoundError:
         existing = None
-    if existing != image:
-        write_private(path, image)
+    if existing != content:
+        write_private(path, content)
     return existing is None
 
 

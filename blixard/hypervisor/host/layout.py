@@ -29,6 +29,7 @@
           verify.note          the disks that have yet to be verified after a failover, with their
           verify-<disk>.sums   block checksums; see blixard.replication.unverified
           seed.iso             the cloud-init seed
+          ignition.json        the user-data if it is for Ignition; otherwise empty
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
           nvram.fd             the UEFI variables; nvram-secure.fd with secure boot and its keys
@@ -179,6 +180,7 @@ class VmFiles:
     snapshot_note = _File(_SNAPSHOT_NOTE)
     verify_note = _File("verify.note")
     seed = _File("seed.iso")
+    ignition = _File("ignition.json")
     console_log = _File("console.log")
     nvram = _File("nvram.fd")
     tpm_state = _File("tpm.state")

@@ -139,6 +139,8 @@ GUEST_IDENTITY_LEVEL = 19
 """Feature level that adds generation IDs, SMBIOS identities and Secure Boot certificate updates."""
 OPTIONAL_SEED_LEVEL = 22
 """Feature level from which a VM can be without a cloud-init seed."""
+IGNITION_LEVEL = 22
+"""Feature level from which every node can receive a guest that has Ignition's fw_cfg entries."""
 VOLUME_BUS_LEVEL = 19
 """Feature level from which a volume can be on another bus than the root disk."""
 POOL_FENCING_LEVEL = 19

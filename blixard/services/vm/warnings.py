@@ -2,7 +2,7 @@
 
 These problems are not errors, because the configuration may still be right. For example, a guest
 might read its user-data with a program other than cloud-init, and two VMs with the same address
-might never run at the same time.
+might never run at the same time. Only new user-data that no guest can read is refused.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute
-from blixard.cloud_init import network, user_data
+from blixard.cloud_init import network, other_formats, user_data
 from blixard.model import requests as r
+from blixard.model.errors import invalid
+from blixard.model.replicated.levels import IGNITION_LEVEL
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
 from blixard.services.base.context import CallContext
 from blixard.state.cluster import ClusterState
@@ -39,9 +41,10 @@ def with_guest_warnings(
     """Wrap a unary handler so that its reply includes the warnings."""
 
     async def wrapper(ctx: CallContext, request: Any) -> Reply:
-        reply = await handle(ctx, request)
         if getattr(request, "state", None) is DesiredState.ABSENT:
-            return reply
+            return await handle(ctx, request)
+        await _refuse_new_butane(ctx, request)
+        reply = await handle(ctx, request)
         guest_warnings = await _guest_warnings(ctx.node_ctx.state, request, reply.vm)
         if not guest_warnings:
             return reply
@@ -59,6 +62,7 @@ def with_guest_warnings_on_last_item(
     async def wrapper(
         ctx: CallContext, request: r.AdoptVmRequest
     ) -> AsyncGenerator[r.AdoptProgress, None]:
+        await _refuse_new_butane(ctx, request)
         items = handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
         async with aclosing(items):
@@ -70,6 +74,19 @@ def with_guest_warnings_on_last_item(
                 yield replace(item, warnings=item.warnings + guest_warnings)
 
     return wrapper
+
+
+async def _refuse_new_butane(ctx: CallContext, request: Any) -> None:
+    """Refuse Butane, unless the VM already has this text: its playbook must keep working."""
+    spec, mask = request.spec, getattr(request, "update_mask", ())
+    if not spec.user_data or (mask and "user_data" not in mask):
+        return
+    state = ctx.node_ctx.state
+    vm = state.vm(spec.name) or state.vm(getattr(request, "new_name", ""))
+    if vm and vm.user_data_fingerprint == ctx.node_ctx.secrets.fingerprint(spec.user_data):
+        return
+    if await compute(lambda: other_formats.is_butane(spec.user_data)):
+        raise invalid("spec.user_data", other_formats.BUTANE_PROBLEM)
 
 
 async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
@@ -88,6 +105,11 @@ def _collect_warnings(
     warnings = []
     if spec.user_data and "user_data" in given:
         warnings += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
+        if state.level < IGNITION_LEVEL and other_formats.is_ignition(spec.user_data):
+            warnings.append(
+                "user_data: Ignition will not find this configuration, because a node runs an "
+                "older version: upgrade all nodes, and then create the VM"
+            )
     if spec.network_config and "network_config" in given:
         warnings += [
             f"network_config, {problem}" for problem in network.problems(spec.network_config)

@@ -46,7 +46,7 @@ async def test_define_makes_files_and_a_stopped_domain(host: Host):
     domain = host.domain(revision=7)
     assert await host.backend.observe(domain.uuid) is None
     await host.backend.define(domain)
-    assert files(domain.directory) == {"root.qcow2", "seed.iso"}
+    assert files(domain.directory) == {"root.qcow2", "seed.iso", "ignition.json"}
     observation = await observed(host, domain)
     assert (observation.uuid, observation.name) == (domain.uuid, domain.name)
     assert (observation.state, observation.revision) == (DomainState.STOPPED, 7)
@@ -60,7 +60,12 @@ async def test_files_are_private_and_the_directory_can_be_traversed(host: Host):
         path.name: path.stat().st_mode & 0o777
         for path in (Path(domain.directory), *Path(domain.directory).iterdir())
     }
-    assert modes == {domain.uuid: 0o711, "root.qcow2": 0o600, "seed.iso": 0o600}
+    assert modes == {
+        domain.uuid: 0o711,
+        "root.qcow2": 0o600,
+        "seed.iso": 0o600,
+        "ignition.json": 0o600,
+    }
 
 
 async def test_start_is_idempotent_and_each_boot_has_a_new_pid(host: Host):
@@ -342,7 +347,7 @@ async def test_define_recreates_missing_files(host: Host):
     Path(domain.overlay.path).unlink()
     Path(domain.seed.path).unlink()
     await host.backend.define(domain)
-    assert files(domain.directory) == {"root.qcow2", "seed.iso"}
+    assert files(domain.directory) == {"root.qcow2", "seed.iso", "ignition.json"}
 
 
 async def test_undefine_removes_everything_and_may_be_repeated(host: Host, watcher: Watcher):
@@ -464,7 +469,7 @@ async def test_concurrent_defines_create_one_domain(host: Host):
     async with asyncio.TaskGroup() as group:
         for revision in (1, 2, 3):
             group.create_task(host.backend.define(changed(domain, revision=revision)))
-    assert files(domain.directory) == {"root.qcow2", "seed.iso"}
+    assert files(domain.directory) == {"root.qcow2", "seed.iso", "ignition.json"}
     assert len(await host.backend.observe_all()) == 1
     assert (await observed(host, domain)).revision == 3
 
@@ -521,7 +526,9 @@ async def test_cancelled_define_leaves_no_partial_state(host: Host):
         await asyncio.wait([defining])
     assert defining.cancelled()
     observation = await host.backend.observe(domain.uuid)
-    assert files(domain.directory) == ({"root.qcow2", "seed.iso"} if observation else set())
+    assert files(domain.directory) == (
+        {"root.qcow2", "seed.iso", "ignition.json"} if observation else set()
+    )
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ async def prepare(
 async def test_files_exist_inside_and_after_the_block(domain: Domain):
     async with prepare_storage(domain, make):
         inside = content(domain)
-    assert set(inside) == {"root", "seed"}
+    assert set(inside) == {"root", "seed", "ignition.json"}
     assert content(domain) == inside
 
 
@@ -93,7 +93,7 @@ async def test_failure_in_an_existing_directory_removes_only_the_new_files(domai
 async def test_nothing_is_rolled_back_if_the_outcome_is_unknown(domain: Domain):
     with pytest.raises(BlixardError):
         await prepare(domain, BlixardError(Code.UNAVAILABLE, "outcome unknown"))
-    assert set(content(domain)) == {"root", "seed"}
+    assert set(content(domain)) == {"root", "seed", "ignition.json"}
 
 
 async def test_an_overlay_that_cannot_be_made_leaves_nothing(domain: Domain):

@@ -306,7 +306,11 @@ async def test_define_whose_reply_is_lost_can_be_repeated(host: LibvirtHost, tmp
         with pytest.raises(BlixardError) as caught:
             await backend.define(domain)
     assert caught.value.code is Code.UNAVAILABLE
-    assert {path.name for path in Path(domain.directory).iterdir()} == {"root.qcow2", "seed.iso"}
+    assert {path.name for path in Path(domain.directory).iterdir()} == {
+        "root.qcow2",
+        "seed.iso",
+        "ignition.json",
+    }
     proxy.flowing.set()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)

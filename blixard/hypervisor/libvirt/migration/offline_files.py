@@ -166,12 +166,13 @@ def read_only_volumes(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Pa
 def _domain_files(root: Element) -> Iterator[Path]:
     """Yield the root disk and the files in the domain's directory.
 
-    The cloud-init seed is omitted, because the target generates its own.
+    The cloud-init seed and the Ignition file are omitted, because the target generates its own.
     """
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
     directory = domain_directory(root)
     seeds.add(str(VmFiles(directory).seed))  # also exists if it is not attached
+    seeds.add(str(VmFiles(directory).ignition))
     # The directory may have an obsolete copy of a root disk that has moved to a storage pool.
     for path in sorted({*directory.iterdir()} - {VmFiles(directory).disk} | {Path(disk)}):
         if is_shared(path) or (path.is_file() and str(path) not in seeds):

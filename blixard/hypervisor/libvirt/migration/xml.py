@@ -34,6 +34,7 @@ from blixard.hypervisor.libvirt.xml.disks import (
     volumes,
 )
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, root_disk_path
+from blixard.hypervisor.libvirt.xml.ignition import FW_CFG_FILES
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic, set_source
 from blixard.hypervisor.libvirt.xml.rbd import rbd_sources, source_path
@@ -185,6 +186,9 @@ def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> No
                 raise
     for log in (log for path in _LOGS for log in root.iterfind(path)):
         log.set("file", mapper.translate(log.get("file", ""), "its console log"))
+    for entry in root.iterfind(FW_CFG_FILES):
+        if PurePosixPath(path := entry.get("file", "")).name == VmFiles(Path()).ignition.name:
+            entry.set("file", mapper.translate(path, "its Ignition configuration"))
     nvram = root.find("os/nvram")
     if nvram is not None and nvram.text:
         nvram.text = mapper.translate(nvram.text, "its UEFI variables file")

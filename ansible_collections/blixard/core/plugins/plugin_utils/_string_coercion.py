@@ -106,7 +106,13 @@ def _yaml(name, value):
         return json.dumps(value, sort_keys=True)  # Ignition reads JSON, which allows no leading comment
     # Sort keys and never wrap lines, so that equal mappings give equal text.
     text = yaml.safe_dump(value, allow_unicode=True, sort_keys=True, width=float("inf"))
-    return CLOUD_CONFIG + text if name == "user_data" else text
+    return CLOUD_CONFIG + text if name == "user_data" and not _is_talos(value) else text
+
+
+def _is_talos(value):
+    """Return whether a mapping is a Talos configuration. Talos discards user-data that has cloud-init's header."""
+    is_machine_config = value.get("version") == "v1alpha1" and ("machine" in value or "cluster" in value)
+    return is_machine_config or (value.get("apiVersion") == "v1alpha1" and "kind" in value)
 
 
 def _mac(number):
