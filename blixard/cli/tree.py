@@ -97,7 +97,7 @@ _BACKUP = Group(
     {
         "Backups": (*_commands("backup.commands", "create list verify delete"), _SCHEDULE),
         "Restore": (
-            *_commands("backup.commands", "restore restore-disk"),
+            *_commands("backup.commands", "restore restore-disk restore-firmware"),
             *_commands("backup.drill", "drill"),
             *_commands("backup.files", "files restore-file"),
             *_commands("backup.extract", "extract"),

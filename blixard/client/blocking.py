@@ -129,6 +129,7 @@ class Client:
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)
     restore_vm_disk = _blocking(AsyncClient.restore_vm_disk)
+    restore_vm_firmware = _blocking(AsyncClient.restore_vm_firmware)
     browse_vm_backup = _blocking(AsyncClient.browse_vm_backup)
     restore_vm_file = _blocking(AsyncClient.restore_vm_file)
     backup_jobs = _blocking(AsyncClient.backup_jobs)

@@ -284,6 +284,8 @@ class VmStatus(Value, frozen=True):
     `pending_changes` are the saved changes that have not taken effect.
 
     `root_disk_lost` and `lost_volumes` tell which disks have existed and are missing.
+    `lost_firmware_state` has ``tpm`` for a lost TPM state, and ``uefi`` or ``secure_boot`` for lost
+    UEFI variables.
     `live_copy` is set until a live restore or a live import has finished.
     `backup` is None for a VM that is being deleted, and for the temporary VM of a restore drill.
     `devices` are the host devices that the VM holds.
@@ -310,6 +312,7 @@ class VmStatus(Value, frozen=True):
     backup: BackupCoverage | None = None
     live_copy: LiveCopyStatus | None = None
     devices: tuple[DeviceAssignment, ...] = ()
+    lost_firmware_state: tuple[str, ...] = ()
 
 
 class SnapshotState(StrEnum):

@@ -32,6 +32,10 @@ from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.offering import Offers, disks_to_offer
 from blixard.replication.pieces import PIECE_BYTES, Piece
 from blixard.replication.protocol import End, Has, Plan, ReplicationConnection
+from blixard.state.vm.firmware_state import (
+    missing_parts,
+    require_firmware,
+)
 
 T = TypeVar("T")
 
@@ -162,6 +166,12 @@ def _make_plan(
 ) -> tuple[Plan, bytes]:
     """Return the plan, and the boot state if the replica node lacks it."""
     boot_state = boot.encode_boot_state(export.boot_state)
+    boot_digest, missing = boot.digest(boot_state), missing_parts(vm, export.boot_state)
+    if replica_state.newest is None:
+        require_firmware(vm, missing, "replicated")
+    elif missing:
+        # The replica keeps its good firmware state, and still gets the guest's writes.
+        boot_digest = replica_state.newest.boot
     point = ReplicaCheckpoint(
         checkpoint=export.checkpoint,
         taken_at_ms=now_ms,
@@ -169,7 +179,7 @@ def _make_plan(
         quiesced=export.quiesced,
         image=vm.image_sha256,
         image_format=vm.image_format.value,
-        boot=boot.digest(boot_state),
+        boot=boot_digest,
         disks={key: DiskFile(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
     )
     plan = Plan(

@@ -30,6 +30,10 @@ from blixard.model.replicated.ceph_clients import InvalidateCephClients, RecordC
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.firmware_state import (
+    FIRMWARE_STATE_LEVEL,
+    ReportFirmwareState,
+)
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
@@ -87,6 +91,7 @@ from blixard.state.vm import (
     clones,
     crashes,
     disk_damage,
+    firmware_state,
     handover,
     live_changes,
     lost_disks,
@@ -530,6 +535,13 @@ COMMANDS: Mapping[type, CommandSpec] = {
         disk_damage.audit_fields,
         permits.check_proposer,
         c.INTEGRITY_LEVEL,
+    ),
+    ReportFirmwareState: CommandSpec(
+        firmware_state.report,
+        audit_descriptions.vm_resource,
+        firmware_state.audit_fields,
+        permits.check_proposer,
+        FIRMWARE_STATE_LEVEL,
     ),
     ReportVerification: CommandSpec(
         verification.report,

@@ -55,6 +55,7 @@ from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, detached_volumes, generation_id, permits
+from blixard.state.vm.firmware_state import without_losses
 from blixard.state.vm.handover import with_old_disk_marked
 from blixard.state.vm.snapshots import with_later_volumes
 
@@ -279,6 +280,8 @@ def record_after_failover(
             message=stored_message(state.level, message),
             power_generation=vm.power_generation,
         ),
+        # A replica has the firmware state that belongs to its disks: none, before the first boot.
+        firmware_state=without_losses(vm) if is_shared else UNSET,
         reboot_revision=UNSET,
         clone_target=UNSET,
         action=UNSET,

@@ -28,6 +28,7 @@ from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import handover, permits
+from blixard.state.vm.firmware_state import without_losses
 
 
 def return_to_old_disk(
@@ -154,7 +155,7 @@ def transfer(
     )
     report = replace(new.report, message=f"returning to old disk {old_disk.id}")
     # The old disk supersedes any restored or blank disk that the former node had yet to install.
-    new = replace(new, restoring=UNSET, root_disk_created=UNSET)
+    new = replace(new, restoring=UNSET, root_disk_created=UNSET, firmware_state=without_losses(vm))
     return vm_table.put(state, replace(new, recovery=recovery, report=report))
 
 

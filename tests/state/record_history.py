@@ -64,6 +64,11 @@ from blixard.model.replicated.ceph_clients import (
     RecordCephClients,
 )
 from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
+from blixard.model.replicated.firmware_state import (
+    FirmwarePart,
+    FirmwareStateRecord,
+    ReportFirmwareState,
+)
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
@@ -854,6 +859,7 @@ async def vm_replicas(node: InProcessNode) -> None:
     lose = LoseStandby(uuid=vm.uuid, node="n9", checkpoint="one", error="it is gone")
     disks = (DiskDamageRecord(volume="", problem="has a damaged header"),)
     damage = ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks)
+    firmware = ReportFirmwareState(vm.uuid, vm.revision, FirmwareStateRecord((FirmwarePart.TPM,)))
     for proposer, body in (
         ("n9", report),
         ("n1", replace(report, epoch=99)),
@@ -867,6 +873,10 @@ async def vm_replicas(node: InProcessNode) -> None:
         ("n1", replace(damage, epoch=99)),
         ("n1", damage),
         ("n1", replace(damage, disks=())),
+        ("n9", firmware),
+        ("n1", replace(firmware, revision=0)),
+        ("n1", firmware),
+        ("n1", replace(firmware, found=FirmwareStateRecord())),
     ):
         await node.propose(body, proposer)
 

@@ -552,6 +552,34 @@ async def restore_disk(
     )
 
 
+@command("vm backup restore-firmware")
+async def restore_firmware(
+    session: Session,
+    name: Name,
+    backup: BackupId = "",
+    store: Store = "",
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the request. Change nothing.")
+    ] = False,
+) -> None:
+    """Restore a lost TPM state or lost UEFI variables.
+
+    Only the lost files are replaced. The VM keeps its disks and snapshots, and stays stopped.
+
+    Examples:
+        blixard vm backup restore-firmware web1
+    """
+    result = await session.client.restore_vm_firmware(
+        name, backup=backup, store=store, dry_run=dry_run
+    )
+    subject = f"the firmware state of VM {name}"
+    if not result.backup:
+        message = f"{subject} is not recorded as lost: if the guest is running, stop the VM first"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    verb = "would be" if dry_run else "is"
+    session.show_result(result, f"{subject} {verb} restored from backup {result.backup}")
+
+
 def _restore_hint(error: BlixardError, name: str) -> str:
     if error.code is Code.ALREADY_EXISTS and error.field == "new_name":
         return "--name NAME makes a new VM; --replace overwrites the existing VM"

@@ -259,6 +259,11 @@ class SiteRecovery:
                 await self._restore_base_image(vm)
         if (await self._client.vm(name)).status.state is VmState.CREATING:
             await self._wait(name, WaitCondition.DEFINED)
+        if (await self._client.vm(name)).status.lost_firmware_state:
+            point = await self._best_point(name, backups_only=True)
+            await self._client.restore_vm_firmware(name, backup=point.id, store=point.store)
+            self._record(name, f"restored the firmware state from {describe_point(point)}")
+            await self._wait(name, WaitCondition.DEFINED)
 
     async def _is_image_lost(self, key: str) -> bool:
         return not any(

@@ -390,6 +390,8 @@ def format_time(unix_ms: int) -> str:
 def _disk_note(vm: Vm) -> str:
     if vm.status.root_disk_lost or vm.status.lost_volumes:
         return " (disk lost)"
+    if vm.status.lost_firmware_state:
+        return " (firmware state lost)"
     if vm.status.live_copy:
         return f" (live {vm.status.live_copy.kind})"
     return " (disk damaged)" if vm.status.disk_damage else ""

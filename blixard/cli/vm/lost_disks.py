@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import WaitCondition
 
 
-@command("vm recreate-disk", prompt="Give up the lost disk of {name}, and create a blank disk")
+@command("vm recreate-disk", prompt="Give up the lost data of {name}, and start blank")
 async def recreate_disk(
     session: Session,
     name: Annotated[
@@ -26,6 +26,13 @@ async def recreate_disk(
         str,
         typer.Option("--volume", metavar="VOLUME", help="A lost volume. Default: the root disk."),
     ] = "",
+    firmware_state: Annotated[
+        bool,
+        typer.Option(
+            "--firmware-state",
+            help="Replace the lost TPM state or UEFI variables instead. Their keys are gone.",
+        ),
+    ] = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
@@ -38,13 +45,17 @@ async def recreate_disk(
         blixard vm recreate-disk web1 --volume cache
     """
     session.vm = name
-    reply = await session.client.recreate_vm_disk(name, volume=volume)
-    disk = f"volume {volume}" if volume else "the root disk"
+    reply = await session.client.recreate_vm_disk(
+        name, volume=volume, firmware_state=firmware_state
+    )
+    disk, blank = f"volume {volume}" if volume else "the root disk", "a blank disk"
+    if firmware_state:
+        disk, blank = "the firmware state", "a blank state"
     if not reply.changed:
         raise BlixardError(Code.FAILED_PRECONDITION, f"{disk} of VM {name} is not lost")
     vm = present(reply.vm, "vm")
-    note = f"{disk} is replaced with a blank disk, whose backups will displace the earlier backups"
-    if vm.status.root_disk_lost or vm.status.lost_volumes:
+    note = f"{disk} is replaced with {blank}, whose backups will displace the earlier backups"
+    if vm.status.root_disk_lost or vm.status.lost_volumes or vm.status.lost_firmware_state:
         session.show_result(vm, note, f"{name} still cannot start: {vm.status.disk_damage}")
         return
     vm = await wait_for_vm(session, vm, WaitCondition.DEFINED, wait, wait_timeout)

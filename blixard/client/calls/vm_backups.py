@@ -283,6 +283,20 @@ class VmBackupCalls(Calls):
                     progress(item.done_bytes, item.total_bytes)
         return present(last, "volume")
 
+    async def restore_vm_firmware(
+        self, name: str, *, backup: str = "", store: str = "", dry_run: bool = False
+    ) -> r.RestoreVmDiskProgress:
+        """Restore a VM's lost TPM state or UEFI variables from a backup, and keep its disks.
+
+        The result has the ID of the backup, which is empty if nothing is lost.
+        """
+        request = r.RestoreVmDiskRequest(name, backup, store, dry_run=dry_run, firmware_state=True)
+        last = None
+        async with aclosing(self._stream_items(request, r.RestoreVmDiskProgress)) as items:
+            async for item in items:
+                last = item
+        return present(last, "result")
+
     async def browse_vm_backup(
         self,
         name: str,

@@ -60,6 +60,12 @@ class AdoptionBackend(Protocol):
         The result is empty if the domain has no TPM.
         """
 
+    async def has_tpm_state(self, uuid: str) -> bool:
+        """Return whether a domain has a file of TPM state, even if the file is empty."""
+
+    async def write_tpm_state(self, uuid: str, state: bytes) -> None:
+        """Durably replace the TPM state of a stopped domain. b'' results in a blank TPM."""
+
     async def export_foreign(
         self,
         name: str,

@@ -125,6 +125,14 @@ class FakeDisks(FakeDomains):
         file = None if record is None else VmFiles(Path(record.domain.directory)).tpm_state
         return await asyncio.to_thread(nvram_tpm.read, file)
 
+    async def has_tpm_state(self, uuid: str) -> bool:
+        files = VmFiles(Path(self._require_record(uuid).domain.directory))
+        return await asyncio.to_thread(files.tpm_state.exists)
+
+    async def write_tpm_state(self, uuid: str, state: bytes) -> None:
+        files = VmFiles(Path(self._require_record(uuid).domain.directory))
+        await asyncio.to_thread(nvram_tpm.write_or_remove, files.tpm_state, state)
+
     async def export_foreign(
         self,
         name: str,

@@ -45,6 +45,14 @@ class AdoptionCalls:
         file = tpm_state.state_path(check_uuid(uuid), self.client.tpm_state_directory)
         return await asyncio.to_thread(nvram_tpm.read, file)
 
+    async def has_tpm_state(self, uuid: str) -> bool:
+        file = tpm_state.state_path(check_uuid(uuid), self.client.tpm_state_directory)
+        return await asyncio.to_thread(file.exists)
+
+    async def write_tpm_state(self, uuid: str, state: bytes) -> None:
+        directory = self.client.tpm_state_directory
+        await asyncio.to_thread(tpm_state.install, check_uuid(uuid), state, directory)
+
     async def export_foreign(
         self,
         name: str,

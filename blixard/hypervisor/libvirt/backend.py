@@ -198,6 +198,8 @@ class LibvirtBackend:
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign
         self.read_tpm_state = adoption.read_tpm_state
+        self.has_tpm_state = adoption.has_tpm_state
+        self.write_tpm_state = adoption.write_tpm_state
         self.export_foreign = adoption.export_foreign
         self.discard_foreign = adoption.discard_foreign
 

@@ -42,6 +42,14 @@ def variables_in(data: bytes) -> bytes:
     return data[:VARIABLES_BYTES]
 
 
+def is_variable_store(data: bytes) -> bool:
+    """Return whether `data` is a complete UEFI variable store, of any build of OVMF."""
+    if len(data) < _FIRMWARE_VOLUME_HEADER.size:
+        return False
+    length, signature = _FIRMWARE_VOLUME_HEADER.unpack_from(data)
+    return bool(signature == b"_FVH" and length <= len(data))
+
+
 def tpm_in(data: bytes) -> bytes:
     """Return the TPM state, or b'' if it is invalid or encrypted.
 

@@ -52,6 +52,7 @@ from blixard.model.replicated import (
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
+from blixard.model.replicated.firmware_state import ReportFirmwareState
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
@@ -770,6 +771,7 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ReportFirmwareState
     | ReportVerification
     | ha.RenewLease
     | ha.ArmVms

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 LOST_DISKS_LEVEL = 21
@@ -15,6 +17,8 @@ class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     already restored the volume's new file from that backup.
 
     If `pool` is set, an orphaned disk in that shared pool takes the place of the lost disk.
+
+    With `firmware_state`, the command replaces the VM's lost firmware state instead of a disk.
     """
 
     uuid: str
@@ -22,3 +26,4 @@ class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     new_uuid: str = ""
     backup: str = ""
     pool: str = ""
+    firmware_state: bool | UnsetType = UNSET

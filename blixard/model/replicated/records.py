@@ -30,6 +30,7 @@ from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import ReleasingDevices
 from blixard.model.replicated.disk_damage import DiskDamageRecord
+from blixard.model.replicated.firmware_state import FirmwareStateRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
@@ -191,6 +192,8 @@ class VmRecord(Value, frozen=True):
     `root_disk_created` is set only while the report does not tell whether the root disk has
     existed: read it through `blixard.state.vm.lost_disks.has_had_root_disk`.
 
+    `firmware_state` is UNSET until the node has seen a TPM state or UEFI variables of the VM.
+
     `recent_backups` is always UNSET before BACKUP_COVERAGE_LEVEL: read it through
     `blixard.state.backup.coverage.recent_backups`.
 
@@ -264,6 +267,7 @@ class VmRecord(Value, frozen=True):
     layout: MachineLayout | UnsetType = UNSET
     devices: tuple[DeviceAssignment, ...] | UnsetType = UNSET
     releasing_devices: ReleasingDevices | UnsetType = UNSET
+    firmware_state: FirmwareStateRecord | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:

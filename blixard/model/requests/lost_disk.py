@@ -8,11 +8,15 @@ from blixard.model.volume import Volume
 
 
 class RecreateVmDiskRequest(Value, frozen=True):
-    """`volume` is a volume of the VM `name`, or empty for the root disk."""
+    """`volume` is a volume of the VM `name`, or empty for the root disk.
+
+    `firmware_state` selects the lost TPM state or UEFI variables instead of a disk.
+    """
 
     name: str = ""
     volume: str = ""
     dry_run: bool = False
+    firmware_state: bool = False
 
 
 class RecreateVmDiskReply(Value, frozen=True):

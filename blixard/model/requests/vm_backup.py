@@ -195,6 +195,8 @@ class RestoreVmDiskRequest(Value, frozen=True):
     `name` and `backup` select the backup as in RestoreVmRequest. `disk` is the name of a volume in
     the backup; empty selects the root disk. `tenant` owns the new volume; empty uses the backup's
     tenant. `pool` is the new volume's storage pool. `detach` is as in RestoreVmRequest.
+
+    `firmware_state` restores the VM's lost TPM state or UEFI variables in place, instead of a disk.
     """
 
     name: str = ""
@@ -207,6 +209,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
     dry_run: bool = False
     pool: str = ""
     detach: bool = False
+    firmware_state: bool = False
 
 
 class RestoreVmDiskProgress(Value, frozen=True):

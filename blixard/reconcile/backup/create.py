@@ -48,6 +48,10 @@ from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
+from blixard.state.vm.firmware_state import (
+    missing_parts,
+    require_firmware,
+)
 from blixard.state.vm.lost_disks import require_no_loss, require_recorded_volumes
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -322,6 +326,7 @@ class _BackupJob:
                     since=self._base_checkpoint,
                     quiesce=before.spec.quiesce_backups is Quiesce.AUTO,
                 ) as export:
+                    require_firmware(before, missing_parts(before, export.boot_state), "backed up")
                     self._freeze_problem = export.freeze_problem
                     captured = await self._read_checkpoint(export)
                 if captured is not None:

@@ -19,6 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import NoteGuestAccess
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.permits import require_permit
 
 _log = structlog.get_logger(__name__)
@@ -64,6 +65,7 @@ class NoQuorumStarter:
         """
         had_permit = vm.uuid in self._ports.permits.epochs
         async with self._ports.vm_locks.lock(vm.uuid):
+            await FirmwareFiles.of(self._ports, vm).require("started")
             require_permit(self._ports, vm.uuid)
             try:
                 async with self._file_lock:

@@ -47,6 +47,7 @@ from blixard.reconcile.migration.source_changes import SourceChanges
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
 from blixard.reconcile.vm.disk_checks import check_before_start
+from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.migration_files import restore_source
 from blixard.reconcile.vm.plan import is_forced_off
 from blixard.scheduler.placement.replica_warnings import has_replica_on
@@ -153,6 +154,7 @@ class MigrationSource:
             )
             if not await changes.check():
                 return
+            await self._require_firmware_state()
             # The migration overwrites the VM's replica on the target, which may be the last good
             # copy. So first check that the disks here are undamaged.
             if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
@@ -162,6 +164,7 @@ class MigrationSource:
                 if self._abort_reason():
                     await self._handle_abort()
                     return
+                await self._require_firmware_state()  # The shutdown has written the files.
             if not await changes.split(self._wait_for_abort_request):
                 return
             async with AsyncExitStack() as stack:
@@ -179,6 +182,11 @@ class MigrationSource:
             await self._release_permit()
         elif not sent:
             await self._handle_abort()
+
+    async def _require_firmware_state(self) -> None:
+        """Refuse to send lost files. A live migration sends their content from memory instead."""
+        if self._operation.way is not MigrationWay.LIVE:
+            await FirmwareFiles.of(self._ports.vms, self._vm).require("migrated")
 
     async def _invalidate_earlier_commands(self) -> bool:
         """Record that this node is sending. Return False if the migration has changed meanwhile."""
@@ -487,7 +495,8 @@ class MigrationSource:
         """
         vm = self._latest_vm()
         should_run = vm.power is Power.RUNNING and not (vm.deleting or vm.clone_target)
-        if await self._restore_disks() and should_run:
+        can_boot = not await FirmwareFiles.of(self._ports.vms, vm).missing()
+        if await self._restore_disks() and should_run and can_boot:
             if await self._has_crashed():
                 try:
                     await check_before_start(self._ports.vms, vm)

@@ -11,6 +11,7 @@ from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.disk_locks import ForeignClientCheck, require_released
+from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.image_wait import ImageWaiter
 from blixard.reconcile.vm.lost_disks import DiskPresence
 from blixard.reconcile.vm.permits import STEPS_NEEDING_PERMIT, require_permit
@@ -59,6 +60,8 @@ class Admission:
         # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:
             await self.disks.require_all(record)
+            if is_boot:
+                await FirmwareFiles.of(self._ports, record).require("started")
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await check_before_start(self._ports, record)
             self.is_streamed = await uses_streaming(self._ports, record, observed)

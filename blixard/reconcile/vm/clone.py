@@ -14,15 +14,22 @@ from blixard.hypervisor.host import nvram_tpm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolReport
 from blixard.model.replicated.commands import CloneMade
+from blixard.model.replicated.firmware_state import (
+    FirmwarePart,
+)
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
+from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.image_progress import ReportCallback
 from blixard.reconcile.vm.pool_files import relocate_snapshots
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
+from blixard.state.vm.firmware_state import (
+    require_firmware,
+)
 from blixard.state.vm.streaming import streaming_blocker
 
 PROGRESS_SECONDS = 2.0
@@ -63,6 +70,10 @@ async def clone_disks(
     if reason := streaming_blocker(source):
         raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
     await ports.pools.require(disks_of(ports.state(), source))
+    if cloning is UNSET or not cloning.snapshot:
+        missing = await FirmwareFiles.of(ports, source).missing()
+        # A clone never gets the TPM state.
+        require_firmware(source, [part for part in missing if part != FirmwarePart.TPM], "cloned")
     await relocate_snapshots(ports, source)
     clone_source = (
         None if cloning is UNSET else _clone_source(ports, source, cloning, record.location.pool)

@@ -18,6 +18,7 @@ from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
+from blixard.reconcile.vm.lost_firmware import refresh_firmware_state
 from blixard.reconcile.vm.plan import is_off
 from blixard.reconcile.vm.pool_files import disk_exists
 from blixard.state.pools.disks import StoredDisk, disks_of
@@ -48,7 +49,19 @@ class DiskPresence:
         self._recheck_at = 0.0
 
     async def refresh(self, vm: VmRecord, observed: Observation | None) -> bool:
-        """Update the recorded losses if a check is due. Return whether they have changed.
+        """Update the recorded losses if a check is due. Return whether they have changed."""
+        has_changed = await self._refresh_disks(vm, observed)
+        try:
+            return await refresh_firmware_state(self._ports, vm, observed) or has_changed
+        except BlixardError:
+            # After a revert, no later round could tell a blank state from a loss. Any other
+            # failure must not keep the worker from stopping a guest.
+            if vm.reverting_to is not None:
+                raise
+            return has_changed
+
+    async def _refresh_disks(self, vm: VmRecord, observed: Observation | None) -> bool:
+        """Look for the disks of a guest that is off.
 
         A running guest still has a deleted file open, and a backup can still save its data.
         """

@@ -25,6 +25,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Firmware, Power, SnapshotState
 from blixard.reconcile.pools.foreign_snapshots import claim_snapshot_name
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import Step
 from blixard.state.pools.disks import disks_of
 
@@ -171,6 +172,7 @@ class SnapshotReconciler:
             try:
                 if taking:
                     _check_firmware(record, self._ports.state().level)
+                    await FirmwareFiles.of(self._ports, record).require("snapshotted")
                     await self._require_all_volumes(record)
                     paths = self._ports.pools.paths
                     async with claim_snapshot_name(backend, paths, record, snapshot):

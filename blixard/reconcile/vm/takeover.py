@@ -32,6 +32,9 @@ from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.pool_files import disk_exists
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import disks_of, is_shared, root_disk
+from blixard.state.vm.firmware_state import (
+    missing_parts,
+)
 
 NEGATIVE_CACHE_MS = 90_000
 """How long an NFS client may deny that another host's new file exists: 60 s, and a margin."""
@@ -88,9 +91,10 @@ class FailoverFiles:
             content = msgspec.msgpack.encode((variables, tpm))
             copy = _Copy(disk, _BOOT, vm.permit_epoch)
             digest = hashlib.sha256(content).digest()
-            if (variables or tpm) and self._earlier.get(copy) != digest:
-                await self._write(pool, copy, content)
-            self._saved[copy] = digest
+            if not missing_parts(vm, BootState(variables, tpm)):  # Otherwise keep the good copy.
+                if (variables or tpm) and self._earlier.get(copy) != digest:
+                    await self._write(pool, copy, content)
+                self._saved[copy] = digest
         if vm.kept_snapshots:
             copy = _Copy(disk, _SNAPSHOTS, vm.permit_epoch)
             if self._earlier.get(copy) != vm.kept_snapshots:
@@ -132,13 +136,20 @@ async def restore_host_files(ports: ReconcilePorts, vm: VmRecord) -> None:
         await _load_copies(ports, vm)
 
 
+async def load_boot_state(ports: ReconcilePorts, vm: VmRecord) -> BootState:
+    """Return the UEFI variables and the TPM state in the VM's shared pool; empty without a copy."""
+    disk = str(ports.pools.paths.files(vm).disk)
+    with file_errors("reading the firmware state in the shared pool"):
+        saved = await ports.backend.storage(disk).load_state(disk, _BOOT)
+    return BootState(*msgspec.msgpack.decode(saved, type=_Boot)) if saved else BootState()
+
+
 async def _load_copies(ports: ReconcilePorts, vm: VmRecord) -> None:
     disk, files = str(ports.pools.paths.files(vm).disk), ports.files(vm.uuid)
     load = partial(ports.backend.storage(disk).load_state, disk)
     with file_errors("taking over the shared disks"):
-        if _has_boot_state(vm) and (boot := await load(_BOOT)):
-            variables, tpm = msgspec.msgpack.decode(boot, type=_Boot)
-            state = BootState(variables=variables, tpm=tpm)
+        if _has_boot_state(vm):
+            state = await load_boot_state(ports, vm)
             await in_thread(partial(nvram_tpm.write, files, state, secure_boot=vm.spec.secure_boot))
         if vm.kept_snapshots and (saved := await load(_SNAPSHOTS)):
             await _import_snapshots(ports, vm, msgspec.msgpack.decode(saved, type=_Snapshots))

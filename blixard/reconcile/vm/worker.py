@@ -293,6 +293,8 @@ class VmWorker:
                     await hook(self._uuid)
             await self._reporter.report(record, report)
             await live_changes.report_result(self._ports, record, observed)
+            if record.firmware_state and _was_on(record) and report.state is VmState.STOPPED:
+                self.wake()  # Lost firmware state is recorded only after the stop.
             due = planned.step is Step.NOTHING and is_due_when_settled(record)
             if planned.step is Step.NOTHING and not (due or record.live_copy):
                 disks = disks_of(self._ports.state(), record)

@@ -14,13 +14,16 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.firmware_state import (
+    FirmwareLoss,
+)
 
 _NAME_LENGTH_MAX = 63
 
 
 def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return how to restore the VM's damaged disks, or '' if the VM has a replica instead."""
-    damaged = {damage.volume for damage in known_damage(vm)}
+    damaged = {damage.volume for damage in known_damage(vm) if not isinstance(damage, FirmwareLoss)}
     if vm.has_copy or not damaged:
         return ""
     restore = f"vm backup restore {vm.name}"

@@ -10,6 +10,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.firmware_state import (
+    FirmwarePart,
+    describe_parts,
+)
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
@@ -21,6 +25,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.failover import is_image_available, newest_replicas
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.firmware_state import (
+    used_parts,
+)
 from blixard.state.vm.lost_disks import lost_disks
 
 
@@ -220,6 +227,16 @@ def _free_volume_name(
     stem = volume[: validate.DISK_SERIAL_BYTES - 4].rstrip("-")
     names = chain([first], (f"{stem}-{number}" for number in count(2)))
     return next(n for n in names if n not in used_names and validate.disk_serial(n) not in serials)
+
+
+def blank_firmware_warnings(spec: VmSpec, tpm_bytes: int, variables_bytes: int) -> tuple[str, ...]:
+    """Warn if a backup lacks firmware state. Earlier versions backed up VMs that had lost it."""
+    return tuple(
+        f"the backup lacks {describe_parts([part])}, which the guest therefore gets blank: if the "
+        "guest had run before this backup, an earlier backup may have the data"
+        for part in used_parts(spec)
+        if not (tpm_bytes if part is FirmwarePart.TPM else variables_bytes)
+    )
 
 
 def check_no_newer_replica(vm: VmRecord, backup_at_ms: int) -> None:

@@ -27,6 +27,10 @@ from blixard.services.problems.observations import Observer
 from blixard.services.problems.strays import survivor_advice
 from blixard.services.replication.recovery_points import backups_of, ranked_reply, search_backups
 from blixard.services.usage.gathering import Gatherer
+from blixard.state.vm.firmware_state import (
+    lost_firmware,
+    restore_command,
+)
 from blixard.state.vm.lost_disks import lost_disks
 
 _LIST_BACKUPS = "VmService/ListVmBackups"
@@ -68,6 +72,10 @@ async def list_recovery_points(
         )
     if vm is not None and lost_disks(vm) and (advice := await _find_survivor(node_ctx, vm)):
         warnings.append(f"the list may lack the newest copy: {advice}")
+    if vm is not None and lost_firmware(vm) and not lost_disks(vm):
+        warnings.append(
+            f"'{restore_command(vm)}' restores the lost firmware state, and keeps the disks"
+        )
     return ranked_reply(node_ctx, vm, found._replace(backups=allowed), warnings)
 
 

@@ -161,6 +161,9 @@ class RestorePlan:
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         self.warnings += device_warnings + layout_warnings
+        self.warnings += restores.blank_firmware_warnings(
+            spec, self._body.tpm.size_bytes, self._body.variables.size_bytes
+        )
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if old is not None:

@@ -36,6 +36,7 @@ from blixard.services.backup.operations import (
     restore_record,
 )
 from blixard.services.backup.restore_files import RestoreWriter
+from blixard.services.backup.restore_firmware import restore_firmware_state
 from blixard.services.backup.selection import (
     damaged_backup_error,
     disk_content,
@@ -65,6 +66,9 @@ class VolumeRestoreService:
         self, ctx: CallContext, request: r.RestoreVmDiskRequest
     ) -> AsyncIterator[r.RestoreVmDiskProgress]:
         """Yield the progress, and then the volume."""
+        if request.firmware_state:
+            yield await restore_firmware_state(ctx, request)
+            return
         if (stored_outcome := ctx.stored_outcome()) is not None:
             yield r.RestoreVmDiskProgress(
                 volume=_volume_view(ctx.node_ctx, request.volume),

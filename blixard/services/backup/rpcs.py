@@ -23,6 +23,7 @@ from blixard.services.backup import (
 )
 from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
+from blixard.services.backup.restore_firmware import check_restore_target
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
@@ -91,8 +92,9 @@ RPCS = (
             "pool": optional(VM_NAME),
             "backup": optional(BACKUP_ID),
             "disk": optional(VM_NAME),
-            "volume": VM_NAME,
+            "volume": optional(VM_NAME),
         },
+        check=check_restore_target,
         level=c.INTEGRITY_LEVEL,
     ),
     Rpc(

@@ -37,6 +37,10 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.pools.disks import node_blocker
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
+from blixard.state.vm.firmware_state import (
+    missing_parts,
+    require_firmware,
+)
 from blixard.state.vm.live_copy import live_copy_blocker
 from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.streaming import streaming_blocker
@@ -61,6 +65,8 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
         )
     if reason := streaming_blocker(record) or node_blocker(node_ctx.state, record, record.node):
         raise BlixardError(Code.UNAVAILABLE, reason, field="name", retry_after=1.0)
+    boot_state = await _read_boot_state(node_ctx, record)
+    require_firmware(record, missing_parts(record, boot_state), "exported")
     async with scratch_file(node_ctx) as file:
         items = run_with_progress(
             lambda progress: _flatten_disk(node_ctx, record, file.fileno(), progress),
@@ -75,7 +81,7 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
                 else:
                     yield r.VmArchivePart(prepared_bytes=item[0])
         assert disk is not None, "the task yields its result or raises"
-        head = partial(_archive_head, record, await _read_boot_state(node_ctx, record))
+        head = partial(_archive_head, record, boot_state)
         async with aclosing(_archive_parts(node_ctx, head, file.fileno(), *disk)) as parts:
             async for part in parts:
                 yield part

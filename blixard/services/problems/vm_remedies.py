@@ -20,6 +20,11 @@ from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
 from blixard.state.placement.capacity import capacity_blocker
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.firmware_state import (
+    firmware_losses,
+    lost_firmware,
+    restore_command,
+)
 from blixard.state.vm.verification import corrupt_disks, corruption_remedy, is_verifying
 
 
@@ -47,6 +52,8 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     """Return how to replace a VM's damaged disk."""
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
+    if lost_firmware(vm) and known_damage(vm) == firmware_losses(vm):
+        return _for_lost_firmware(facts, vm)
     advice, restore = return_advice(facts.state, vm), damaged_disks_advice(facts.state, vm)
     if advice and restore:
         advice += f". Alternatively, {restore}"
@@ -66,6 +73,22 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
         )
     obstacle = _failover_obstacle(facts, vm, host_is_off=False)
     return facts.privileged(f"fail over to the replica{obstacle}")
+
+
+def _for_lost_firmware(facts: Facts, vm: VmRecord) -> str:
+    """Return how to replace the firmware state of a VM whose disks are intact."""
+    if not vm.has_copy:
+        return (
+            f"put the file back, or, if the VM has a backup, run '{restore_command(vm)}', which "
+            "keeps the disks. Without any copy, vm recreate-disk --firmware-state gives the VM a "
+            "blank firmware state"
+        )
+    remedy = "To keep the disks as they are, use vm backup restore-firmware with a backup ID"
+    if command := _recover_command(facts, vm, host_is_off=False):
+        failover = f" with '{command}', which also replaces the disks"
+    else:
+        failover = _failover_obstacle(facts, vm, host_is_off=False)
+    return f"{facts.privileged(f'fail over to the replica{failover}')}. {remedy}"
 
 
 def last_resort(facts: Facts, vm: VmRecord) -> str:

@@ -13,6 +13,9 @@ from typing import NamedTuple
 from blixard.model.ha import HaMode, HaState
 from blixard.model.pending_change import ChangeState
 from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.replicated.firmware_state import (
+    describe_parts,
+)
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.durations import roughly
 from blixard.model.vm import VmState
@@ -29,6 +32,9 @@ from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import detached_volumes
 from blixard.state.vm.disk_damage import describe_damage, known_damage
+from blixard.state.vm.firmware_state import (
+    lost_firmware,
+)
 from blixard.state.vm.lost_disks import lost_disks, needs_base_image
 from blixard.state.vm.verification import describe_verification, is_verifying
 
@@ -98,10 +104,11 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
     elif _is_down(facts, vm):
         yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
-    elif vm.state is not VmState.CREATING and not lost_disks(vm):
+    elif vm.state is not VmState.CREATING and not (lost_disks(vm) or lost_firmware(vm)):
         yield from _classify_working(facts, vm)
     if known_damage(vm):
-        yield ProblemKind.VM_DISK_LOST if lost_disks(vm) else ProblemKind.VM_DISK_DAMAGED
+        is_lost = lost_disks(vm) or lost_firmware(vm)
+        yield ProblemKind.VM_DISK_LOST if is_lost else ProblemKind.VM_DISK_DAMAGED
     elif not (is_unreachable or vm.live_copy) and unavailable_images(facts, vm):
         yield ProblemKind.VM_IMAGE_UNAVAILABLE
     if any(replica.is_damaged for replica in vm.kept_standbys):
@@ -183,6 +190,9 @@ def _damaged_disk(facts: Facts, vm: VmRecord) -> _Explanation:
 
 def _lost_disk(facts: Facts, vm: VmRecord) -> _Explanation:
     detail = describe_damage(known_damage(vm))
+    if not lost_disks(vm):
+        predicate = f"has lost {describe_parts(lost_firmware(vm))} on {vm.node}"
+        return _Explanation(predicate, detail, remedies.for_damaged_disk(facts, vm))
     return _Explanation(f"has lost a disk on {vm.node}", detail, loss_remedy(facts, vm))
 
 

@@ -25,6 +25,9 @@ from blixard.model.pool import CEPH_OPTIONS, CEPH_OPTIONS_LEVEL, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import LOCK_RELEASE_LEVEL
 from blixard.model.replicated.backup_operations import BACKUP_OPERATIONS_LEVEL
+from blixard.model.replicated.firmware_state import (
+    FIRMWARE_STATE_LEVEL,
+)
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.requests import CreateVmRequest
@@ -58,6 +61,7 @@ _FIELD_LEVELS = {
     "disk_only": c.SNAPSHOT_DISKS_LEVEL,
     "release": LOCK_RELEASE_LEVEL,
     "keep_volumes": LOST_DISKS_LEVEL,
+    "firmware_state": FIRMWARE_STATE_LEVEL,
     "old_disk": OLD_DISK_RETURN_LEVEL,
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,

@@ -42,6 +42,9 @@ from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
 from blixard.state.replication import split_brains
 from blixard.state.vm import crashes, detached_volumes, disk_damage, lost_disks
+from blixard.state.vm.firmware_state import (
+    lost_firmware,
+)
 from blixard.state.vm.live_copy import describe_live_copy
 
 _EMPTY = VmSpec()
@@ -87,6 +90,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
         root_disk_lost="" in lost,
         lost_volumes=tuple(filter(None, lost)),
+        lost_firmware_state=tuple(map(str, lost_firmware(record))),
         backup=backup_coverage(state, record),
         live_copy=record.live_copy.status if record.live_copy else None,
         devices=record.held_devices,

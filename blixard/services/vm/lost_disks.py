@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.firmware_state import (
+    lost_firmware,
+)
 from blixard.state.vm.lost_disks import is_volume_lost, lost_disks
 
 
@@ -17,9 +20,14 @@ async def recreate_vm_disk(
 ) -> r.RecreateVmDiskReply:
     """Request a blank disk if the disk is lost, and otherwise change nothing."""
     node_ctx = ctx.node_ctx
+    if request.firmware_state and request.volume:
+        raise invalid("volume", "cannot be combined with firmware_state")
 
     def decide(state: ClusterState) -> Decision:
         vm = node_ctx.vm(request.name)
+        if request.firmware_state:
+            body = ReplaceLostDisk(uuid=vm.uuid, firmware_state=True)
+            return Decision(body=body if lost_firmware(vm) else None)
         if not request.volume:
             return Decision(body=ReplaceLostDisk(uuid=vm.uuid) if "" in lost_disks(vm) else None)
         if all(disk.volume != request.volume for disk in vm.spec.disks):

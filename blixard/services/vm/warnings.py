@@ -85,7 +85,7 @@ async def _refuse_new_butane(ctx: CallContext, request: Any) -> None:
     vm = state.vm(spec.name) or state.vm(getattr(request, "new_name", ""))
     if vm and vm.user_data_fingerprint == ctx.node_ctx.secrets.fingerprint(spec.user_data):
         return
-    if await compute(lambda: other_formats.is_butane(spec.user_data)):
+    if await compute(other_formats.is_butane, spec.user_data):
         raise invalid("spec.user_data", other_formats.BUTANE_PROBLEM)
 
 

@@ -18,6 +18,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
+from blixard.state.vm.firmware_state import (
+    firmware_losses,
+)
 from blixard.state.vm.verification import corrupt_disks
 
 
@@ -40,15 +43,15 @@ def audit_fields(
 
 
 def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
-    """Return the recorded damage to the disks that the VM has now.
+    """Return the recorded damage to the disks that the VM has now, and its lost firmware state.
 
     A detached volume no longer counts, and neither do the disks that a failover is replacing.
     """
-    if vm.disk_damage is UNSET or vm.recovering:
+    if (vm.disk_damage is UNSET and vm.firmware_state is UNSET) or vm.recovering:
         return corrupt_disks(vm)
     attached = {"", *(disk.volume for disk in vm.spec.disks)}
-    structural = (damage for damage in vm.disk_damage if damage.volume in attached)
-    return (*structural, *corrupt_disks(vm))
+    structural = (damage for damage in vm.disk_damage or () if damage.volume in attached)
+    return (*structural, *corrupt_disks(vm), *firmware_losses(vm))
 
 
 def describe_damage(disks: Iterable[DiskDamageRecord]) -> str:

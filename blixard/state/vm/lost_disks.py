@@ -25,7 +25,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, generation_id, permits
+from blixard.state.vm import clones, firmware_state, generation_id, permits
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 
 _MAY_LACK_DISK = frozenset({VmState.CREATING, VmState.FAILED})
@@ -95,13 +95,14 @@ def has_nothing_to_protect(state: ClusterState, record: VmRecord | VolumeRecord)
 
 
 def require_no_loss(vm: VmRecord, action: str) -> None:
-    """Raise FAILED_PRECONDITION if the VM has a lost disk. `action` follows "cannot be"."""
+    """Raise FAILED_PRECONDITION if the VM has lost any data. `action` follows "cannot be"."""
     if lost_disks(vm):
         message = (
             f"VM {vm.name} cannot be {action}, because {describe_damage(known_damage(vm))}: "
             "'blixard status' shows the remedy"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
+    firmware_state.require_firmware(vm, firmware_state.lost_firmware(vm), action)
 
 
 def require_recorded_volumes(state: ClusterState, vm: VmRecord, open_uuids: Set[str]) -> None:
@@ -129,6 +130,8 @@ def replace_lost_disk(
     if body.volume:
         return _replace_volume(state, body), body.volume
     vm = permits.require_vm(state, body.uuid)
+    if body.firmware_state:
+        return vm_table.put(state, _replace_firmware_state(state, vm, body)), vm.uuid
     if "" not in lost_disks(vm):
         raise Refused(Code.FAILED_PRECONDITION, f"the root disk of VM {vm.name} is not lost")
     new = _without_loss(state, vm, "")
@@ -137,6 +140,16 @@ def replace_lost_disk(
         location = _adopted_location(state, root_disk(vm), vm, body.pool)
         new = replace(new, spec=replace(vm.spec, pool=body.pool), root_location=location)
     return vm_table.put(state, new), vm.uuid
+
+
+def _replace_firmware_state(state: ClusterState, vm: VmRecord, body: ReplaceLostDisk) -> VmRecord:
+    if not firmware_state.lost_firmware(vm):
+        raise Refused(Code.FAILED_PRECONDITION, f"the firmware state of VM {vm.name} is not lost")
+    new = _awaiting_definition(state, vm)
+    if body.backup:
+        return replace(new, firmware_state=firmware_state.without_losses(vm))
+    _require_no_replica(vm, "firmware state")
+    return replace(new, firmware_state=firmware_state.with_losses_discarded(vm))
 
 
 def _replace_volume(state: ClusterState, body: ReplaceLostDisk) -> ClusterState:
@@ -181,7 +194,24 @@ def _adopted_location(
 
 
 def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
-    """Return the VM as it waits to be defined with a new disk. The guest stays off."""
+    """Return the VM as it waits to be defined with a new disk."""
+    new = _awaiting_definition(state, generation_id.renewed(state, vm))
+    _require_no_replica(vm, "disk")
+    remaining = tuple(damage for damage in vm.disk_damage or () if damage.volume != volume)
+    return replace(new, disk_damage=remaining or UNSET)
+
+
+def _require_no_replica(vm: VmRecord, replaced: str) -> None:
+    if vm.has_copy:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the new {replaced} would overwrite the replica of VM {vm.name}: run "
+            f"'blixard vm recover {vm.name}', or discard the replica with --copies 0 --data-lost",
+        )
+
+
+def _awaiting_definition(state: ClusterState, vm: VmRecord) -> VmRecord:
+    """Return the VM as it waits to be defined again. The guest stays off."""
     permits.check_idle(state, vm)
     if (
         vm.deleting
@@ -190,22 +220,14 @@ def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
     ):
         message = f"VM {vm.name} is {vm.state}: stop the VM before replacing a disk"
         raise Refused(Code.FAILED_PRECONDITION, message, reason=Reason.VM_NOT_STOPPED)
-    if vm.has_copy:
-        raise Refused(
-            Code.FAILED_PRECONDITION,
-            f"the new disk would overwrite the replica of VM {vm.name}: run "
-            f"'blixard vm recover {vm.name}', or discard the replica with --copies 0 --data-lost",
-        )
     return replace(
-        generation_id.renewed(state, vm),
+        vm,
         revision=vm.revision + 1,
         config_revision=vm.config_revision + 1,
         power=Power.STOPPED,
         action=UNSET,
         report=VmReport(power_generation=vm.power_generation),
         root_disk_created=has_had_root_disk(vm),
-        disk_damage=tuple(damage for damage in vm.disk_damage or () if damage.volume != volume)
-        or UNSET,
     )
 
 
@@ -220,6 +242,8 @@ def audit_fields(
     before: ClusterState, command: c.Command, body: ReplaceLostDisk
 ) -> tuple[str, ...]:
     """Return the audit fields: what replaces the lost disk."""
+    if body.firmware_state:
+        return ("firmware_state", f"backup={body.backup}" if body.backup else "blank")
     if body.pool:
         return ("adopted", f"pool={body.pool}")
     return (f"backup={body.backup}" if body.backup else "blank_disk",)

@@ -158,7 +158,14 @@ export const BACKUP_MAPPINGS = {
     commands: [command("vm cancel-copy", [name], { yes: discard_writes })],
   }),
 
-  "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant, pool }) => {
+  "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant, pool, firmware_state }) => {
+    if (firmware_state) {
+      const source = nonEmpty({ backup: backup && [backup], store });
+      return {
+        task: task("Restore the firmware state of", name, "backup", { name, state: "firmware_restored", ...source }),
+        commands: [command("vm backup restore-firmware", backup ? [name, backup] : [name], nonEmpty({ store }))],
+      };
+    }
     const shared = nonEmpty({ disk, store, node, pool, tenant });
     const options = { name, state: "disk_restored", ...nonEmpty({ backup: backup && [backup] }), new_volume: volume };
     return {

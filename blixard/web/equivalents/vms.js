@@ -96,9 +96,10 @@ export const VM_MAPPINGS = {
   "VmService/ResumeVm": power("Resume", "started"),
   "VmService/DeleteVm": deleteVm,
 
-  "VmService/RecreateVmDisk": ({ name, volume }) => ({
-    task: task("Recreate a lost disk of", name, "vm_recreate_disk", { name, ...nonEmpty({ volume }) }),
-    commands: [command("vm recreate-disk", [name], nonEmpty({ volume, yes: true }))],
+  "VmService/RecreateVmDisk": ({ name, volume, firmware_state }) => ({
+    task: task(`Recreate ${firmware_state ? "the firmware state" : "a lost disk"} of`, name, "vm_recreate_disk",
+      { name, ...nonEmpty({ volume, firmware_state }) }),
+    commands: [command("vm recreate-disk", [name], nonEmpty({ volume, "firmware-state": firmware_state, yes: true }))],
   }),
   "VmService/UndeleteVm": ({ name, uuid, new_name, without_nics }) => ({
     task: task("Undelete", name, "deleted_vm", {

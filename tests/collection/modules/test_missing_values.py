@@ -91,7 +91,7 @@ SAFE_DEFAULTS = (
 OTHER_STATES = (
     "present verified restored disk_restored file_restored initialized undeleted armed disarmed "
     "cancelled active cordoned drained synchronized resolved paused resumed started stopped "
-    "restarted running adopted completed"
+    "restarted running adopted completed firmware_restored"
 )
 """The states that delete nothing without a further option."""
 
@@ -112,7 +112,7 @@ REFUSED = {
     "TOKEN": "tenants ttl",
     "VM": "security_groups purge_labels",
     "VM_RECOVER": "old_disk",
-    "VM_RECREATE_DISK": "volume",
+    "VM_RECREATE_DISK": "volume firmware_state",
     "VM_SNAPSHOT": "keep.prefix",
     "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels",
 }

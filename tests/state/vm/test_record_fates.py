@@ -28,6 +28,10 @@ from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.deleted_vms import RetainVm, UndeleteVm
 from blixard.model.replicated.devices import ReleasingDevices
 from blixard.model.replicated.disk_damage import DiskDamageRecord
+from blixard.model.replicated.firmware_state import (
+    FirmwarePart,
+    FirmwareStateRecord,
+)
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
@@ -134,6 +138,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     # Assignments follow the spec, which asks for no device here.
     "devices": (DEVICES, RESET, RESET, RESET, RESET),
     "releasing_devices": (RELEASING, RESET, RESET, RESET, RESET),
+    "firmware_state": (FirmwareStateRecord((FirmwarePart.TPM,)), RESET, RESET, RESET, KEPT),
     "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
 }

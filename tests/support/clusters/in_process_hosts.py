@@ -257,6 +257,7 @@ class Host:
                 pools.find_layout,
             ),
         )
+        self.vm_ports = ports
         self.replicas = ports.replicas
         self.vm_locks = ports.vm_locks
         tunnels, native_tls = self.native_tls or (self.tunnels, None)

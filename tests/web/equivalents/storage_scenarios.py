@@ -14,6 +14,7 @@ from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from tests.support.storage.orphans import add_orphaned_volume
+from tests.support.vm.foreign_vms import TPM_STATE
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
 from tests.web.equivalents.case import Case, Rounds, scenario
@@ -223,6 +224,42 @@ def live_restore(cluster: WebCluster, _directory: Path) -> Rounds:
     fields = {"replace": "replace", "live": True, **confirmed}
     yield [Case("backup.restore", f"{page}/backups", [menu], fields, running, has_ids=True)]
     yield [Case("vm.cancel-copy", page, ["Cancel the copy"], confirmed, stopped)]
+
+
+@scenario("backup.restore-firmware vm.recreate-firmware")
+def lost_firmware(cluster: WebCluster, directory: Path) -> Rounds:
+    client = cluster.client
+
+    def lose_tpm(name: str) -> None:
+        uuid = client.create_vm(VmSpec(name=name, image="base", tpm=True), on_node="n1").uuid
+        client.wait_vm(name, [WaitCondition.DEFINED])
+        path = Layout(cluster.data_dir("n1")).vm(uuid).tpm_state
+        path.write_bytes(TPM_STATE)
+        client.backup_vm(name, store="nas")
+        path.write_bytes(b"")
+        client.start_vm(name)
+        wait_until(lambda: client.vm(name).status.state.value == "failed", "the start has failed")
+
+    client.init_vm_backup_store("nas")
+    lose_tpm("sealed")
+    lose_tpm("blank")
+    stopped = {"state": "stopped"}
+    yield [
+        Case(
+            "backup.restore-firmware",
+            "/vms/sealed",
+            ["Restore firmware state"],
+            {},
+            {"vm/sealed": stopped},
+        ),
+        Case(
+            "vm.recreate-firmware",
+            "/vms/blank",
+            ["Recreate firmware state"],
+            {"confirmation": "blank"},
+            {"vm/blank": stopped},
+        ),
+    ]
 
 
 @scenario("vm.recreate-disk pool.adopt")

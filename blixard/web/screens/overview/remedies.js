@@ -76,6 +76,8 @@ const TABLE = [
   ["vm backup restore-disk @ --disk @ --to @", "Restore $2", "VmService/RestoreVmDisk",
     async (name, disk, volume) => openDialog((await restores()).RestoreDiskDialog,
       { backup: { ...backup(name).backup, volumes: [disk] }, initial: { disk, volume } })],
+  ["vm backup restore-firmware @", "Restore firmware state", "VmService/RestoreVmDisk",
+    async (name) => openDialog((await import("../vm/lost-disks.js")).RestoreFirmwareDialog, vm(name))],
   ["vm backup drill @ --store @", "Drill", "VmService/DrillVmBackup",
     async (name, store) => openDialog((await import("../backups/drills.js")).DrillDialog, backup(name, "", store))],
   ["vm backup schedule set @ --pause", "Pause schedule", "BackupScheduleService/SetBackupSchedule",

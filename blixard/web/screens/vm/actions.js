@@ -4,7 +4,7 @@ import { href } from "../../app/router.js";
 import { openDialog } from "../../components/index.js";
 import { snapshot } from "../../store/cluster.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
-import { RecreateDiskDialog } from "./lost-disks.js";
+import { RecreateDiskDialog, RecreateFirmwareDialog, RestoreFirmwareDialog } from "./lost-disks.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
 
 /** @import { MenuAction } from "../../components/menu.js" */
@@ -53,6 +53,8 @@ export function actionsOf(vm) {
     failover: canFailOver(vm) && opens("Fail over", "replica", "VmService/RecoverVm", FailoverDialog),
     restore: links("Restore a backup", "restore", "VmService/RestoreVm", href("vms", name, "backups")),
     recreate: opens("Recreate disk", "volume", "VmService/RecreateVmDisk", RecreateDiskDialog, true),
+    restoreFirmware: opens("Restore firmware state", "restore", "VmService/RestoreVmDisk", RestoreFirmwareDialog),
+    recreateFirmware: opens("Recreate firmware state", "volume", "VmService/RecreateVmDisk", RecreateFirmwareDialog, true),
     clone: opens("Clone", "copy", "VmService/CloneVm", CloneDialog),
     rename: opens("Rename", "label", "VmService/RenameVm", RenameDialog),
     delete: opens("Delete", "delete", "VmService/DeleteVm", DeleteDialog, true),

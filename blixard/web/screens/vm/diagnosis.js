@@ -7,7 +7,8 @@ import { capitalize, count, dateTime, mib } from "../../lib/format.js";
  * @property {Tone} tone
  * @property {string} title
  * @property {string} text
- * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore" | "recreate")[]} [remedies] Names of actions.
+ * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore" | "recreate"
+ *   | "restoreFirmware" | "recreateFirmware")[]} [remedies] Names of actions.
  */
 
 /**
@@ -153,8 +154,12 @@ function changesIn({ status }, states, finding) {
  * @param {Schema<"Vm">} vm
  * @returns {Finding}
  */
-function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes } }) {
+function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes, lost_firmware_state } }) {
   if (!root_disk_lost && !lost_volumes.length) {
+    if (lost_firmware_state?.length) {
+      const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until the file is replaced.");
+      return { tone: "danger", title: "The firmware state is lost", text, remedies: ["restoreFirmware", "failover", "recreateFirmware"] };
+    }
     return { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] };
   }
   const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until the disk is replaced.");

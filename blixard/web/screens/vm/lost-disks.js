@@ -1,7 +1,7 @@
-// Replaces a lost disk of a VM with a blank disk.
+// Replaces a lost disk of a VM with a blank disk, and restores or recreates its lost firmware state.
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
-import { ChangeDialog, SelectField } from "../../components/index.js";
+import { ChangeDialog, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 
 /** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
@@ -16,5 +16,24 @@ export function RecreateDiskDialog({ vm: { name }, onClose }) {
     summary="The lost data does not come back. Scheduled backups resume, and in time displace the backups of the lost disk."
     success=${`Requested a blank disk for ${name}`} onClose=${onClose}>
     <${SelectField} label="Lost disk" name="volume" options=${options} value=${volume} onChange=${setChosen} />
+  <//>`;
+}
+
+/** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
+export function RecreateFirmwareDialog({ vm: { name }, onClose }) {
+  return html`<${ChangeDialog} kind="vm.recreate-firmware" title=${`Give ${name} a blank firmware state`} confirm="Recreate" danger dryRun
+    method="VmService/RecreateVmDisk" request=${{ name, firmware_state: true }} typeToConfirm=${name}
+    summary="The lost keys and boot entries do not come back, so an encrypted guest asks for its recovery key. The disks are not changed."
+    success=${`Requested a blank firmware state for ${name}`} onClose=${onClose} />`;
+}
+
+/** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
+export function RestoreFirmwareDialog({ vm: { name }, onClose }) {
+  const [backup, setBackup] = useState("");
+  return html`<${ChangeDialog} kind="backup.restore-firmware" title=${`Restore the firmware state of ${name}`} confirm="Restore" dryRun
+    method="VmService/RestoreVmDisk" request=${{ name, backup, firmware_state: true }}
+    summary="Only the lost TPM state or UEFI variables are replaced. The disks are not changed."
+    success=${`Restored the firmware state of ${name}`} onClose=${onClose}>
+    <${TextField} label="Backup ID" name="backup" placeholder="The newest good backup" value=${backup} onChange=${setBackup} />
   <//>`;
 }

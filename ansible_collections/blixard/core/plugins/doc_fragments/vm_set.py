@@ -462,8 +462,10 @@ options:
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
-          - Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
-            with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON.
+          - 'Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
+            with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON, and a Talos
+            configuration to YAML without that header. Butane is refused: convert it to Ignition''s JSON
+            first.'
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str

@@ -61,6 +61,7 @@ BACKUP = _spec(
         ("state", "absent", ("backup",)),
         ("state", "restored", ("name",)),
         ("state", "disk_restored", ("name", "new_volume")),
+        ("state", "firmware_restored", ("name",)),
         ("state", "file_restored", ("name", "path", "dest")),
         ("host_is_off", True, ("from_node",)),
     ],

@@ -35,6 +35,7 @@ _OPTIONS_BY_STATE = {
     ),
     "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant", "detach"),
     "file_restored": ("name", "backup", "node", "disk", "partition", "path", "dest"),
+    "firmware_restored": ("name", "backup"),
     "initialized": ("node",),
 }
 """The options valid for each state. Others are rejected: ignoring them could affect more backups than intended."""
@@ -56,6 +57,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "restored": _restore,
         "disk_restored": _restore_disk,
         "file_restored": _restore_file,
+        "firmware_restored": _restore_firmware,
         "initialized": _init,
     }
     with map_error_fields({"backups": "backup", "spec.name": "new_name", "power": "start", "volume": "new_volume"}):
@@ -69,7 +71,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> bool:
     """Return whether the error concerns a VM, backup or store that a real run of the playbook may create."""
-    if params["state"] in ("absent", "initialized"):
+    if params["state"] in ("absent", "firmware_restored", "initialized"):
         return False
     if error.field == "name":  # failed_precondition: only an earlier VM with this name has backups
         return error.code in ("not_found", "failed_precondition")
@@ -407,6 +409,22 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
         "restored": last["backup"],
         "diff": diff(f"volume {name}", None, {"data": f"{source} in backup {last['backup']}"}),
         "msg": f"volume {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
+        "warnings": last["warnings"],
+    }
+
+
+def _restore_firmware(client: Client, params: dict, check_mode: bool) -> dict:
+    request = dict(_store_fields(params), name=params["name"], backup=_single_backup_id(params))
+    request.update(firmware_state=True, dry_run=check_mode)
+    last = client.stream_last("VmService/RestoreVmDisk", request, IDLE_TIMEOUT_SECONDS)
+    subject = f"the firmware state of VM {params['name']}"
+    if not last["backup"]:
+        return {"changed": False, "msg": f"{subject} is not lost"}
+    return {
+        "changed": True,
+        "restored": last["backup"],
+        "diff": diff(subject, {"data": "lost"}, {"data": f"from backup {last['backup']}"}),
+        "msg": f"{subject} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
         "warnings": last["warnings"],
     }
 

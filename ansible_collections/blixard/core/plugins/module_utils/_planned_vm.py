@@ -34,6 +34,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "crash_restarts": 0,
             "root_disk_lost": False,
             "lost_volumes": [],
+            "lost_firmware_state": [],
             "backup": {"last": None, "scheduled": False, "schedules": []},
             "streaming": False,
             "live_copy": None,

@@ -32,11 +32,13 @@ options:
         volume exists. The VM is not changed.
       - V(file_restored) copies O(path) from a backup of O(name) to O(dest), unless O(dest) already
         has that content. The VM is not changed.
+      - V(firmware_restored) restores the TPM state or the UEFI variables of O(name) if they are lost.
+        The disks are not changed. Added in version 0.18.0.
       - V(initialized) initializes the directory of O(store) as a backup store. Do this once and not
         before each backup, so that unmounted storage is detected. The store is encrypted if the
         node's setting C(backup.keys) has a key for it.
     type: str
-    choices: [present, absent, verified, restored, disk_restored, file_restored, initialized]
+    choices: [present, absent, verified, restored, disk_restored, file_restored, firmware_restored, initialized]
     default: present
   name:
     description: Name of the VM. For O(state=restored), the name that the VM had in the backup.
@@ -315,7 +317,7 @@ volume:
 restored:
   description: ID of the restored backup.
   type: str
-  returned: when a VM, a disk or a file was restored
+  returned: when a VM, a disk, a file or the firmware state was restored
 selection:
   description: Why the restored backup was chosen. Empty if O(backup) is given.
   type: str

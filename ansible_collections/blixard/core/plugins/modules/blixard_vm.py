@@ -564,6 +564,7 @@ vm:
       crash_restarts: 0
       root_disk_lost: false
       lost_volumes: []
+      lost_firmware_state: []
       devices: []
       backup: {last: null, scheduled: true, schedules: [nightly]}
       streaming: false

@@ -22,6 +22,13 @@ options:
   volume:
     description: An attached volume. Without this option, the task refers to the root disk.
     type: str
+  firmware_state:
+    description:
+      - Replace the lost TPM state or UEFI variables of the VM instead of a disk.
+      - The keys in a lost TPM do not come back, so an encrypted guest asks for its recovery key.
+    type: bool
+    default: false
+    version_added: "0.18.0"
   wait:
     description: Wait until the node has defined the VM.
     type: bool

@@ -158,7 +158,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "VM_INFO": _filters("name", "node", "labels", "tenant"),
     "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
     "VM_RECOVER": {**_ANY_NODE, **_refuse("the VM fails over to a replica", "old_disk")},
-    "VM_RECREATE_DISK": _refuse("a lost root disk is replaced with a blank disk", "volume"),
+    "VM_RECREATE_DISK": _refuse("a lost root disk is replaced with a blank disk", "volume", "firmware_state"),
     "VM_SNAPSHOT": {
         **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
         **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),
@@ -175,7 +175,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
 
 _ABSENT_SCOPE = ("tenant", "tenants", "name")
 """The widening options that have an effect with the state absent."""
-_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "old_disk")
+_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "firmware_state", "old_disk")
 """The widening options that determine what a deletion destroys."""
 _REMEDY = "Set a value, or use omit if this is intended"
 
