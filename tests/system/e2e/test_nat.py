@@ -57,11 +57,12 @@ class NamespacedDaemon(DaemonProcess):
 
 
 @contextmanager
-def namespaced_daemon() -> Iterator[NamespacedDaemon]:
+def namespaced_daemon(settings: dict[str, str] | None = None) -> Iterator[NamespacedDaemon]:
+    settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg", **(settings or {})}
     with scratch_directory() as root, libvirt_host() as host:
         host.inside("ip", "link", "set", "lo", "up")
         host.inside("ln", "-s", "/proc/self/fd", "/dev/fd")
-        daemon = NamespacedDaemon(root, settings={"vm.backend": "libvirt", "vm.accelerator": "tcg"})
+        daemon = NamespacedDaemon(root, settings=settings)
         daemon.host = host
         daemon.boot()
         try:
