@@ -41,6 +41,7 @@ from blixard.services.images.records import leaves_shared_image_unchanged
 _CLUSTER = (policy.CLUSTER,)
 _FAILOVER_METHOD = "VmService/RecoverVm"
 _SET_OFFSITE_METHOD = "OffsiteCopyService/SetOffsiteCopy"
+_CONSOLE_METHOD = "VmService/ReadVmConsole"
 _EXEC_METHOD = "VmService/ExecInVm"
 
 
@@ -98,6 +99,9 @@ class CallAuthorizer:
                 raise BlixardError(error.code, message, field="host_is_off") from error
         if isinstance(call.request, DrillVmBackupRequest) and call.request.command:
             check(state, principal, policy.Permission.VM_EXEC, resources, _EXEC_METHOD)
+        if isinstance(call.request, r.WaitVmRequest) and call.request.console_text:
+            # The reply quotes the matching line, and even a bare match would reveal the log.
+            check(state, principal, policy.Permission.CONSOLE_READ, resources, _CONSOLE_METHOD)
         if uses_node_ssh_key(call.request):
             import_permission = policy.Permission.IMAGE_IMPORT_PATH
             try:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 
 from blixard.client.calls.base import WAIT_GRACE, Calls, present
+from blixard.client.console_tail import GUEST_CONDITIONS, READ_SECONDS, TAIL_BYTES, describe_console
 from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
 from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
@@ -205,7 +209,8 @@ class VmCalls(Calls):
     ) -> r.WaitVmReply:
         """Wait until a VM meets all `conditions`.
 
-        :raises BlixardError: DEADLINE_EXCEEDED.
+        :raises BlixardError: DEADLINE_EXCEEDED. After a wait for the guest, the message ends with
+            the last lines of the serial console, if the caller may read them.
         """
         request = r.WaitVmRequest(
             name=name,
@@ -213,9 +218,26 @@ class VmCalls(Calls):
             console_text=console_text,
             timeout_seconds=timeout_seconds,
         )
-        return await self._unary(
-            request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE
-        )
+        try:
+            return await self._unary(
+                request, r.WaitVmReply, timeout_seconds=timeout_seconds + WAIT_GRACE
+            )
+        except BlixardError as error:
+            if error.code is Code.DEADLINE_EXCEEDED and GUEST_CONDITIONS.intersection(conditions):
+                error.message += await self._console_tail(name)
+            raise
+
+    async def _console_tail(self, name: str) -> str:
+        """Return the lines to append to an error; '' if the console is forbidden or unreachable."""
+        request = r.ReadVmConsoleRequest(name=name, tail_bytes=TAIL_BYTES)
+        try:
+            async with (
+                asyncio.timeout(READ_SECONDS),
+                aclosing(self._stream_items(request, r.ConsoleChunk)) as chunks,
+            ):
+                return "\n" + describe_console(b"".join([chunk.data async for chunk in chunks]))
+        except (BlixardError, TimeoutError):
+            return ""
 
     async def wait_vm_update(
         self, vm: Vm, fields: Sequence[str] | None = None, *, timeout_seconds: float = 300.0

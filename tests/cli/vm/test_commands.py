@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from blixard.model import requests as r
+from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.cli.conftest import Run
@@ -133,6 +135,23 @@ async def test_wait_takes_several_conditions(run: Run, cluster: ApiNode) -> None
     assert request.timeout_seconds == 9
     result = await run("vm", "wait", "web1", "--console-text", "booted")
     assert result.out == "web1 is running on n1: fake guest web1 booted\n"
+
+
+async def test_a_wait_that_times_out_quotes_the_console(run: Run) -> None:
+    await run(*CREATE)
+    result = await run("vm", "wait", "web1", "--for", "stopped", "--timeout", "1s")
+    assert result.code == 1
+    assert "\n  | fake guest web1 booted\n" in result.err
+
+
+async def test_no_wait_shows_the_console_to_a_viewer(run: Run, cluster: ApiNode) -> None:
+    await run(*CREATE)
+    as_root = cluster.unix_principal
+    cluster.unix_principal = lambda *peer: replace(as_root(*peer), role=Role.VIEWER)
+    timeout = await run("vm", "wait", "web1", "--for", "stopped", "--timeout", "1s")
+    assert "still waiting for: stopped" in timeout.err and "booted" not in timeout.err
+    search = await run("vm", "wait", "web1", "--console-text", "boot")
+    assert "console.read" in search.err and search.out == ""
 
 
 @pytest.mark.parametrize("words", [("vm", "console"), ("console",)])

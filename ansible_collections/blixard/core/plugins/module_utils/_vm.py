@@ -6,10 +6,17 @@
 
 from __future__ import annotations
 
+import base64
 import re
 import time
 
 from ansible_collections.blixard.core.plugins.module_utils._conflicts import call_despite_conflicts
+from ansible_collections.blixard.core.plugins.module_utils._console_tail import (
+    GUEST_CONDITIONS,
+    READ_SECONDS,
+    TAIL_BYTES,
+    describe_console,
+)
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._home_node import migrate_home
 from ansible_collections.blixard.core.plugins.module_utils._image_catalog import NOT_PULLED, pull
@@ -451,7 +458,22 @@ def _timeout_error(client, params, conditions, cause):
             params["wait_timeout"], name, seen, " and ".join(wanted)
         )
     )
+    if GUEST_CONDITIONS.intersection(conditions):
+        message += _console_tail(client, name)
     return ApiError(cause.code, message, endpoint=cause.endpoint, reason=cause.reason)
+
+
+def _console_tail(client, name):
+    """Return the lines to append to the error, or '' if the console is forbidden or unreachable."""
+
+    def join(chunks):
+        return b"".join(base64.b64decode(chunk.get("data", "")) for chunk in chunks)
+
+    request = {"name": name, "tail_bytes": TAIL_BYTES}
+    try:
+        return "\n" + describe_console(client.stream("VmService/ReadVmConsole", request, join, READ_SECONDS, once=True))
+    except ApiError:
+        return ""
 
 
 def _describe_status(vm):
