@@ -33,6 +33,10 @@ DOCUMENTATION:
     fence_host:
       description: The host for the fencing test.
       type: str
+    own_image:
+      description: An image to boot on every host.
+      type: str
+      version_added: 0.18.0
 
 EXAMPLES: |
   - name: Plan the checks of a cluster

@@ -20,6 +20,7 @@ REMEDIES = {
     "link": "Check the network between the hosts.",
     "image": "Check the host's package sources, or set blixard_verify_image.",
     "guest": "Check blixard status, and journalctl -u blixardd on the host.",
+    "boot": "Give the image's firmware, memory or console text in blixard_verify_own_vm, or raise blixard_verify_timeout.",
     "backup": "Check the store's mount and its key in backup.keys: blixard vm backup stores.",
     "replication": "Check the migration port and the free space of the other nodes.",
     "pool": "Check blixard pool show. Mount a directory pool read-write, and install qemu-block-extra for an RBD pool.",
@@ -154,9 +155,13 @@ def _link_problems(link, return_mtu, limits):
         yield "warn", detail, "Check the speed of the interfaces, and other traffic on them."
 
 
-def _guest(context, seen):
+def _boot(context, seen):
     seconds = round(float(seen["seconds"]), 1)
     yield context.row("pass", f"booted in {seconds} s", boot_seconds=seconds)
+
+
+def _guest(context, seen):
+    yield from _boot(context, seen)
     if context.host["accelerator"] == "kvm":
         yield context.row("pass", "guests run on KVM", check="kvm")
     else:
@@ -274,6 +279,7 @@ _JUDGES = {
     "link": _link,
     "image": _preparation,
     "guest": _guest,
+    "boot": _boot,
     "backup": _backup,
     "replication": _replication,
     "pool": _pool,

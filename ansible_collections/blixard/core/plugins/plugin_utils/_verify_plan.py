@@ -16,7 +16,7 @@ RUN_NAME = re.compile(r"blixard-verify-[0-9a-f]{8}")
 HOST_ONLY = ("user", "nat")
 
 
-def plan(descriptions, nodes, networks, pools, skip=(), fence_host=""):
+def plan(descriptions, nodes, networks, pools, skip=(), fence_host="", own_image=""):
     """Return the hosts, the steps in order, and the results that are known without a step.
 
     :raises ValueError: if a host is not a node, or if `fence_host` is unsuitable.
@@ -33,6 +33,8 @@ def plan(descriptions, nodes, networks, pools, skip=(), fence_host=""):
     if len(names) > 1:
         steps.append(_step("link", names))
     steps += [_step("image", names[:1], needs=["setup"]), _step("guest", names, needs=["setup"])]
+    if own_image:
+        steps.append(_step("boot", names, own_image, needs=["setup"], suffix="-own"))
     stores = sorted({store for host in hypervisors.values() for store in host["stores"]})
     for store in stores:
         with_store = [name for name in names if store in hosts[name]["stores"]]

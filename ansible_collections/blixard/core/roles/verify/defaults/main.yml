@@ -7,6 +7,8 @@ blixard_verify_max_flush_ms: 10
 blixard_verify_skip: []
 blixard_verify_fence_host: ""
 blixard_verify_image: ""
+blixard_verify_own_image: ""
+blixard_verify_own_vm: {}
 blixard_verify_report: ""
 blixard_verify_timeout: 120
 blixard_verify_time_limit: 3600

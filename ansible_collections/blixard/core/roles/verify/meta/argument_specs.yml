@@ -37,6 +37,38 @@ argument_specs:
         description: A file on the controller with the guest image. By default, the first host builds the image.
         type: str
         default: ""
+      blixard_verify_own_image:
+        description: An image of the cluster or the catalogue, such as V(debian:13), to boot on every host.
+        type: str
+        default: ""
+        version_added: 0.18.0
+      blixard_verify_own_vm:
+        description: Settings for the guests of that image.
+        type: dict
+        default: {}
+        version_added: 0.18.0
+        options:
+          memory:
+            description: Memory of the guest.
+            type: str
+          firmware:
+            description: V(bios) or V(uefi).
+            type: str
+          os:
+            description: The preset for the guest OS.
+            type: str
+          cpu_model:
+            description: CPU model of the guest.
+            type: str
+          disk_bus:
+            description: Bus of the root disk.
+            type: str
+          tenant:
+            description: The tenant that owns the guest.
+            type: str
+          wait_for_console:
+            description: Text that proves the boot, by default the login prompt. If empty, the guest agent must start.
+            type: str
       blixard_verify_report:
         description: A file on the controller that receives the results as JSON.
         type: str

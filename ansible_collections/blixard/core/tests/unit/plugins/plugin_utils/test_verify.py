@@ -22,6 +22,7 @@ HEALTHY = {
     "pool": {"flush_ms": [1]},
     "link": {"links": [LINK]},
     "guest": {"seconds": 2},
+    "boot": {"seconds": 9},
     "backup": DATA,
     "replication": {"protection": {"copies": [{"node": "b", "taken_at_ms": 1, "damaged": False}]}},
     "network": {"replies": {"169.254.177.2": "full", "169.254.177.3": "full"}},
@@ -64,6 +65,7 @@ def problems(checks, observations=None, **limits):
         ("link", {"links": [dict(LINK, probe_error="refused")]}, "warn link a: bandwidth not measured"),
         ("link", {"links": [dict(LINK, mbit_per_second=None)]}, "fail link a: a connection opens, but"),
         ("link", {"links": [dict(LINK, mbit_per_second=94)]}, "warn link a: 94 Mbit/s"),
+        ("boot os:1", {"error": "ends with:\n  | grub>"}, "fail boot a: ends with: | grub>"),
         ("backup nas", {"error": "no\nkey"}, "fail backup a: no key"),
         ("backup nas", {"read": "00"}, "fail backup a: the restored data differs"),
         ("backup nas", {"read": "", "written": ""}, "fail backup a: the restored data differs"),
@@ -83,7 +85,7 @@ def problems(checks, observations=None, **limits):
     ],
 )
 def test_a_fault_gives_one_row(step, change, expected):
-    checks = planned(fence_host="a")
+    checks = planned(fence_host="a", own_image="os:1")
     observations = healthy(checks)
     observations["a"][step].update(change)
     (found,) = problems(checks, observations)
