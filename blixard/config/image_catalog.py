@@ -5,16 +5,35 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from blixard.model.errors import BlixardError
-from blixard.model.image import CatalogEntry
+from blixard.model.image import CPU_LEVEL_KEY, DEFAULT_USER_KEY, MIN_MEMORY_KEY, CatalogEntry
 from blixard.model.syntax import checksums, validate
 
 VERSION_LENGTH_MAX = 48
 """Leaves room for the date that a refresh appends."""
 
 
+_USER_AND_MEMORY_MIB = {
+    "alma": ("almalinux", 1536),
+    "debian": ("debian", 512),
+    "fedora": ("fedora", 2048),
+    "rocky": ("rocky", 1536),
+    "ubuntu": ("ubuntu", 1024),
+}
+_ENTERPRISE_LINUX_CPU_LEVELS = {"9": "x86-64-v2", "10": "x86-64-v3"}
+
+
 def _entry(name: str, version: str, directory: str, image: str, checksum: str) -> CatalogEntry:
+    """Decision 153 lists the sources of the metadata, and what to check for a new entry."""
+    user, memory_mib = _USER_AND_MEMORY_MIB[name]
+    metadata = {DEFAULT_USER_KEY: user, MIN_MEMORY_KEY: str(memory_mib)}
+    if name in {"alma", "rocky"}:
+        metadata[CPU_LEVEL_KEY] = _ENTERPRISE_LINUX_CPU_LEVELS[version]
     return CatalogEntry(
-        name=name, version=version, url=f"{directory}/{image}", checksum=f"{directory}/{checksum}"
+        name=name,
+        version=version,
+        url=f"{directory}/{image}",
+        checksum=f"{directory}/{checksum}",
+        metadata=metadata,
     )
 
 
@@ -65,6 +84,14 @@ BUILT_IN = (
 )
 
 
+def _file_name(url: str) -> str:
+    return url.partition("?")[0].rpartition("/")[2]
+
+
+_METADATA_BY_FILE = {_file_name(entry.url): entry.metadata for entry in BUILT_IN}
+"""Recognizes a mirror. The entry's name proves nothing: Alma 10 also has a build for x86-64-v2."""
+
+
 def parse_entry(text: str) -> CatalogEntry | None:
     """Parse ``NAME:VERSION URL CHECKSUM``, or return None. The URLs are not validated."""
     try:
@@ -76,7 +103,8 @@ def parse_entry(text: str) -> CatalogEntry | None:
         return None
     if not 0 < len(version) <= VERSION_LENGTH_MAX:
         return None
-    return CatalogEntry(name=name, version=version, url=url, checksum=checksum)
+    metadata = _METADATA_BY_FILE.get(_file_name(url), {})
+    return CatalogEntry(name=name, version=version, url=url, checksum=checksum, metadata=metadata)
 
 
 def build_catalog(configured: Iterable[str], *, built_in: bool) -> dict[str, CatalogEntry]:

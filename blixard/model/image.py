@@ -75,13 +75,25 @@ class ImageRules(Value, frozen=True):
     streaming: bool = False
 
 
+CPU_LEVEL_KEY = "blixard.cpu-level"
+"""The key in an image's metadata for the CPU that its guests need, such as ``x86-64-v3``."""
+MIN_MEMORY_KEY = "blixard.min-memory-mib"
+"""The key in an image's metadata for the least memory that its distribution supports."""
+DEFAULT_USER_KEY = "blixard.default-user"
+"""The key in an image's metadata for the account that gets the SSH keys."""
+
+
 class CatalogEntry(Value, frozen=True):
-    """An image that a node can pull by name. `checksum` is a hash or a checksum list's URL."""
+    """An image that a node can pull by name. `checksum` is a hash or a checksum list's URL.
+
+    A pulled image gets the entry's `metadata`.
+    """
 
     name: str = ""
     version: str = ""
     url: str = ""
     checksum: str = ""
+    metadata: dict[str, str] = {}
 
     @property
     def reference(self) -> str:

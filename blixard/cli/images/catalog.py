@@ -11,6 +11,7 @@ from blixard.cli.base.progress import step_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.images.import_ import follow_import, format_result
+from blixard.model.image import CPU_LEVEL_KEY, DEFAULT_USER_KEY, MIN_MEMORY_KEY
 from blixard.model.requests import ImageReply
 
 
@@ -22,8 +23,13 @@ async def catalog(session: Session) -> None:
         blixard image catalog
     """
     entries = await session.client.image_catalog()
-    rows = [(entry.reference, entry.url) for entry in entries]
-    session.show_list(entries, [name for name, _ in rows], lambda: table(("IMAGE", "URL"), rows))
+    header = ("IMAGE", "URL", "USER", "CPU", "MIN MEMORY (MiB)")
+    keys = (DEFAULT_USER_KEY, CPU_LEVEL_KEY, MIN_MEMORY_KEY)
+    rows = [
+        (entry.reference, entry.url, *(entry.metadata.get(key, "-") for key in keys))
+        for entry in entries
+    ]
+    session.show_list(entries, [row[0] for row in rows], lambda: table(header, rows))
 
 
 @command("image pull")

@@ -22,6 +22,7 @@ from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
+from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
@@ -151,6 +152,10 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)
     platform.check_address_bits(state, spec, baseline, node)
+    # The disk of a clone or a restored VM may no longer hold the image's system.
+    if draft.image and not desired.clone_of and not desired.has_saved_spec:
+        check_cpu_level(state.images[draft.image], spec, baseline, node)
+        warnings += requirement_warnings(state.images[draft.image], spec)
     record = replace(
         draft,
         spec=spec,

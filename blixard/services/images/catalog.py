@@ -70,7 +70,8 @@ class CatalogPuller:
     async def _import_current_file(
         self, ctx: CallContext, request: r.FetchVmImageRequest, entry: CatalogEntry
     ) -> Progress:
-        source = replace(request, url=entry.url, checksum=entry.checksum)
+        metadata = entry.metadata | request.metadata
+        source = replace(request, url=entry.url, checksum=entry.checksum, metadata=metadata)
         try:
             sums = await self._read_checksums(ctx, source)
             state = ctx.node_ctx.state

@@ -45,6 +45,9 @@ def test_a_new_cluster_pulls_each_image_once(
         assert vms()["changed"]
         assert vendor.requests == ["/SHA512SUMS", "/disk.raw"]
         assert image(catalog="present")["image"]["metadata"] == {"os": "alma"}
+        level = {"blixard.cpu-level": "x86-64-v3"}
+        task("image", name="alma", version="10", metadata=level)
+        assert image(catalog="present")["image"]["metadata"] == {"os": "alma", **level}
         created = cli("vm", "create", "db1", "--image", "rocky:10", "--memory", "64M")
         assert created.returncode == 0, created.stderr
 

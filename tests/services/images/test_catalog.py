@@ -93,6 +93,13 @@ async def test_each_vendors_checksum_file_is_read(node: InProcessNode, vendor: V
         vendor.files[urlsplit(entry.checksum).path] = text.encode()
         image = (await pull(node, name=entry.name, version=entry.version)).image
         assert (image.sha256, image.tenant) == (sums["sha256"], "shared")
+        assert image.metadata == entry.metadata != {}
+
+
+def test_another_file_under_a_built_in_name_has_no_requirements() -> None:
+    url = "https://example.com/AlmaLinux-10-GenericCloud-latest.x86_64_v2.qcow2"
+    catalog = image_catalog.build_catalog([f"alma:10 {url} {'0' * 64}"], built_in=True)
+    assert catalog["alma:10"].metadata == {}
 
 
 async def test_concurrent_pulls_download_once(

@@ -67,7 +67,7 @@ def _from_catalog(client, params, check_mode):
     params = dict(params, catalog=None, tenant=None)
     existing = _lookup(client, params)
     if existing and not refresh:
-        result = ensure(client, params, check_mode)
+        result = ensure(client, _with_catalog_metadata(params, existing), check_mode)
         if existing["tenant"] != "shared":
             warning = "{0} is an image of tenant {1}, and not the catalogue's".format(reference, existing["tenant"])
             result.setdefault("warnings", []).append(warning)
@@ -75,17 +75,25 @@ def _from_catalog(client, params, check_mode):
     url = require_entry(client, reference)["url"]
     if check_mode and existing:
         warning = "{0}: check mode does not ask the image catalogue's vendor for a new file".format(reference)
-        return dict(ensure(client, params, True), warnings=[warning])
+        return dict(ensure(client, _with_catalog_metadata(params, existing), True), warnings=[warning])
     if check_mode:
         reply = {"changed": True, "before": "", "after": _yaml(_desired_fields(params))}
         return _result(params, reply, None, "{0} would be pulled from the image catalogue: {1}".format(reference, url))
     done = pull(client, reference, refresh)
     params["version"] = done["image"]["version"]
-    result = ensure(client, params, False)
+    result = ensure(client, _with_catalog_metadata(params, done["image"]), False)
     if done["changed"]:
         message = "pulled {0} from the image catalogue".format(_label(params))
         result.update(changed=True, msg=message, diff=dict(result["diff"], before=""))
     return result
+
+
+def _with_catalog_metadata(params, image):
+    """Keep the requirements that the pull has recorded, which the option metadata would otherwise replace."""
+    if not params["metadata"]:
+        return params
+    recorded = {key: value for key, value in image["metadata"].items() if key.startswith("blixard.")}
+    return dict(params, metadata={**recorded, **params["metadata"]})
 
 
 def _ensure_present(client, params, check_mode):

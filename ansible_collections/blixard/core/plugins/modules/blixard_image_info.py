@@ -59,6 +59,7 @@ catalog:
       version: "2"
       url: https://images.example.com/web/2/web.qcow2
       checksum: https://images.example.com/web/2/SHA256SUMS
+      metadata: {}
 images:
   description: The images.
   returned: success
