@@ -52,6 +52,7 @@ from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.indexes.affinity_groups import GroupIndex
 from blixard.state.indexes.changed_vms import VmWrites
+from blixard.state.indexes.failover_demand import DemandIndex
 from blixard.state.indexes.node_load import Load
 from blixard.state.indexes.node_usage import MemoryUsageIndex
 
@@ -85,9 +86,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `vms_by_node`: the UUIDs of each node's VMs.
     - `vms_by_volume`: see :mod:`blixard.state.indexes.volumes`.
     - `armed_by_node`: the UUIDs of each node's armed VMs.
+    - `device_users_by_node`: the UUIDs of each node's VMs that have host devices.
     - `replicas_by_node`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
     - `loads`: the CPUs and memory that guests use on each node.
+    - `failover_demand`: see :mod:`blixard.state.indexes.failover_demand`.
     - `macs`: see :mod:`blixard.state.indexes.macs`.
     - `addresses`: see :mod:`blixard.state.vm.addresses`.
     - `memory_usage`: see :mod:`blixard.state.indexes.node_usage`.
@@ -125,6 +128,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vms_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     vms_by_volume: HashTrieMap[str, tuple[str, ...]] = HashTrieMap()
     armed_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    device_users_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     replicas_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
     tokens: HashTrieMap[str, TokenRecord] = HashTrieMap()
@@ -137,6 +141,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     addresses: HashTrieMap[str, tuple[str, ...]] = HashTrieMap()
     clones: HashTrieMap[str, str] = HashTrieMap()
     loads: HashTrieMap[str, Load] = HashTrieMap()
+    failover_demand: DemandIndex = HashTrieMap()
     groups: GroupIndex = HashTrieMap()
     memory_usage: MemoryUsageIndex = MemoryUsageIndex()
     volumes: HashTrieMap[str, VolumeRecord] = HashTrieMap()

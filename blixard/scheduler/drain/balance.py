@@ -7,7 +7,9 @@ reported that the latest start, stop or other power request has finished.
 from __future__ import annotations
 
 from bisect import insort
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from heapq import merge
 from itertools import islice
 from typing import NamedTuple
 
@@ -73,6 +75,54 @@ class _Candidate(NamedTuple):
     uuid: str
 
 
+class _Candidates:
+    """Lists the candidates for each step of a plan, without examining every VM in every step.
+
+    VMs of the same size have the same effect on the load, so their order is the same in all steps.
+    `excluded_vms` grows as the plan proceeds.
+    """
+
+    def __init__(
+        self,
+        state: ClusterState,
+        excluded_nodes: Mapping[str, Collection[str]],
+        excluded_vms: Collection[str],
+    ) -> None:
+        self._state = state
+        self._excluded_nodes = excluded_nodes
+        self._excluded_vms = excluded_vms
+        self._groups: dict[tuple[str, str], dict[tuple[bool, int], list[VmRecord]]] = {}
+
+    def best_first(self, fullest: _NodeLoad, targets: Iterable[_NodeLoad]) -> Iterable[_Candidate]:
+        """Return the migrations from `fullest` to one of `targets` that lower the load."""
+        groups = []
+        for target in targets:
+            for (drops, mib), vms in self._grouped_vms(fullest.name, target.name).items():
+                after = max(fullest.percent_after_adding(-mib), target.percent_after_adding(mib))
+                if after < fullest.percent:
+                    groups.append(self._remaining(vms, after, target, drops=drops))
+        return merge(*groups)
+
+    def _remaining(
+        self, vms: list[VmRecord], percent: float, target: _NodeLoad, *, drops: bool
+    ) -> Iterator[_Candidate]:
+        for vm in vms:
+            if vm.uuid not in self._excluded_vms:
+                yield _Candidate(drops, percent, target, vm.disk_bytes, vm.uuid)
+
+    def _grouped_vms(self, source: str, target: str) -> dict[tuple[bool, int], list[VmRecord]]:
+        """Return the movable VMs by whether they would drop a replica, and by memory."""
+        if (groups := self._groups.get((source, target))) is None:
+            groups = self._groups[source, target] = defaultdict(list)
+            state = self._state
+            for vm in sorted(state.vms_on(source), key=lambda vm: (vm.disk_bytes, vm.uuid)):
+                is_allowed = target not in self._excluded_nodes.get(vm.uuid, ())
+                if is_allowed and can_migrate(state, vm, self._excluded_vms):
+                    key = drops_replica(state, vm, target), taken_of_host(vm).memory_mib
+                    groups[key].append(vm)
+        return groups
+
+
 def select_rebalance_steps(
     state: ClusterState,
     *,
@@ -120,6 +170,7 @@ def _select_migrations(
     if state.placement_rules.strategy is Strategy.LEAST_FREE:
         return  # this strategy packs nodes on purpose
     nodes = sorted(_node_load(state, name) for name in state.nodes if is_eligible_node(state, name))
+    candidates = _Candidates(state, excluded_nodes, excluded_vms)
     while nodes and nodes[-1].percent - nodes[0].percent >= BALANCED_SPREAD_PERCENT:
         fullest = nodes.pop()
         reachable = (node for node in nodes if can_connect(state, fullest.name, node.name))
@@ -128,7 +179,7 @@ def _select_migrations(
             for node in islice(reachable, TARGET_CANDIDATES)
             if fullest.percent - node.percent >= BALANCED_SPREAD_PERCENT
         ]
-        best = _best_migration(state, fullest, emptier, excluded_nodes, excluded_vms)
+        best = _best_migration(state, fullest, candidates.best_first(fullest, emptier))
         if best is None:
             continue  # the remaining nodes may still be balanced among themselves
         vm, target = best
@@ -148,27 +199,10 @@ def _select_migrations(
 
 
 def _best_migration(
-    state: ClusterState,
-    fullest: _NodeLoad,
-    emptiest: Iterable[_NodeLoad],
-    excluded_nodes: Mapping[str, Collection[str]],
-    excluded_vms: Collection[str],
+    state: ClusterState, fullest: _NodeLoad, candidates: Iterable[_Candidate]
 ) -> tuple[VmRecord, _NodeLoad] | None:
-    """Return the best VM to migrate away from `fullest`, and its target.
-
-    Returns None if no migration both lowers the load and passes all checks.
-    """
-    candidates = []
-    for vm in state.vms_on(fullest.name):
-        if not can_migrate(state, vm, excluded_vms):
-            continue
-        mib = taken_of_host(vm).memory_mib
-        for target in emptiest:
-            after = max(fullest.percent_after_adding(-mib), target.percent_after_adding(mib))
-            if after < fullest.percent and target.name not in excluded_nodes.get(vm.uuid, ()):
-                drops = drops_replica(state, vm, target.name)
-                candidates.append(_Candidate(drops, after, target, vm.disk_bytes, vm.uuid))
-    for candidate in sorted(candidates):
+    """Return the VM and target of the first candidate that passes all checks, or None."""
+    for candidate in candidates:
         vm = state.vms[candidate.uuid]
         soft_rules = soft_affinity_counts(state, vm)
         if soft_rules.get(candidate.target.name, 0) > soft_rules.get(fullest.name, 0):

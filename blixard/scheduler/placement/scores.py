@@ -70,15 +70,16 @@ class _NodeTableCache:
     """Caches the latest `_NodeTable`, because most state changes do not affect the nodes."""
 
     def __init__(self) -> None:
-        self._key: tuple[object, object] = (None, None)
-        self._nodes = _NodeTable()
+        # One attribute, so that another thread never sees a key with the table of another key.
+        self._cached: tuple[object, object, _NodeTable] = (None, None, _NodeTable())
 
     def nodes(self, state: ClusterState) -> _NodeTable:
         """Return the per-node data of a state."""
-        if self._key[0] is not state.nodes or self._key[1] is not state.placement_rules:
-            self._key = (state.nodes, state.placement_rules)
-            self._nodes = _build_node_table(state)
-        return self._nodes
+        nodes, rules, table = self._cached
+        if nodes is not state.nodes or rules is not state.placement_rules:
+            table = _build_node_table(state)
+            self._cached = state.nodes, state.placement_rules, table
+        return table
 
 
 def _build_node_table(state: ClusterState) -> _NodeTable:

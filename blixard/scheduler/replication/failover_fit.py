@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
 from blixard.state.devices.reservation import lacks_spare_devices
 from blixard.state.failover import vms_left_on
@@ -41,19 +42,24 @@ def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """
     if node in node_load.loads_of_vm(vm, state.operations):
         return False
-    is_new = vm.standby_on(node) is None
-    others = (
+    load, size = state.loads.get(node, node_load.ZERO_LOAD), taken_of_host(vm)
+    limits = capacity.current_limits(state, state.nodes[node], vm)
+
+    def is_too_much(others: Taken) -> bool:
+        return (
+            load.memory_mib + others.memory_mib + size.memory_mib > limits.memory_mib
+            or load.vcpus + others.vcpus + size.vcpus > limits.vcpus > 0
+        )
+
+    demand = reservation.demand_of_node(state, vm.node)
+    if not is_too_much(demand.by_replica_node.get(node, Taken(0, 0))):
+        return False
+    earlier = (
         other
         for other in reservation.vms_reserved_on(state, node)
-        if other.node == vm.node and (is_new or other.uuid < vm.uuid)
+        if other.node == vm.node and other.uuid < vm.uuid
     )
-    needs = reservation.total_size((vm, *others))
-    load = state.loads.get(node, node_load.ZERO_LOAD)
-    limits = capacity.current_limits(state, state.nodes[node], vm)
-    return (
-        load.memory_mib + needs.memory_mib > limits.memory_mib
-        or load.vcpus + needs.vcpus > limits.vcpus > 0
-    )
+    return vm.standby_on(node) is None or is_too_much(reservation.total_size(earlier))
 
 
 def _splits_group(state: ClusterState, vm: VmRecord, node: str) -> bool:

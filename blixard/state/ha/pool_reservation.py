@@ -7,15 +7,18 @@ one host is assumed to fail at a time.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from itertools import accumulate, starmap
 
 from blixard.model.ha import HaMode
 from blixard.model.replicated.health import HEALTHY
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.reservation import demand_of_node
 from blixard.state.indexes import node_load
+from blixard.state.indexes.failover_demand import Demand
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import problem_on
 
@@ -31,13 +34,9 @@ def subtract(free: Taken, size: Taken) -> Taken:
 def left_by_replicas(state: ClusterState, source: str, free: FreeCapacity) -> dict[str, Taken]:
     """Return the capacity that the replicated VMs of `source` do not need for their failover."""
     left = dict(free)
-    for uuid in state.vms_by_node.get(source, ()):
-        vm = state.vms[uuid]
-        if vm.standbys and _needs_reserve(state, vm):
-            counted = node_load.loads_of_vm(vm, state.operations)
-            for replica in vm.kept_standbys:
-                if replica.node in left and replica.node not in counted:
-                    left[replica.node] = subtract(left[replica.node], taken_of_host(vm))
+    for node, size in demand_of_node(state, source).by_replica_node.items():
+        if node in left:
+            left[node] = subtract(left[node], size)
     return left
 
 
@@ -50,13 +49,16 @@ def uncovered_node(
     state: ClusterState, before: FreeCapacity, after: FreeCapacity, *, except_vm: str
 ) -> str:
     """Return a node with a VM that can fail over with the capacity `before`, but not `after`."""
-    by_source = defaultdict(list)
-    for vm in state.vms.values():
-        if vm.root_location and vm.location.is_shared and _needs_reserve(state, vm):
-            by_source[vm.node].append(vm)
     targets = usable_targets(state)
-    for source in sorted(by_source.keys() - set(state.cordons)):
-        vms = [vm for vm in by_source[source] if vm.uuid != except_vm]
+    for source in sorted(set(state.failover_demand) - set(state.cordons)):
+        others = [node for node in targets if node != source]
+        if _fits_in_any_order(state, demand_of_node(state, source), others, after):
+            continue
+        vms = [
+            vm
+            for vm in ClusterState.vms_on(state, source)
+            if vm.location.is_shared and _needs_reserve(state, vm) and vm.uuid != except_vm
+        ]
         unplaced = _without_target(state, vms, targets, left_by_replicas(state, source, after))
         if unplaced and unplaced - _without_target(
             state, vms, targets, left_by_replicas(state, source, before)
@@ -77,6 +79,37 @@ def usable_targets(state: ClusterState) -> list[str]:
 
 def _needs_reserve(state: ClusterState, vm: VmRecord) -> bool:
     return vm.spec.ha is HaMode.RESTART and node_load.is_on(vm, state.operations)
+
+
+def _fits_in_any_order(
+    state: ClusterState, demand: Demand, targets: Sequence[str], free: FreeCapacity
+) -> bool:
+    """Return True if totals prove that `_without_target` would place every VM of a host.
+
+    A node turns a VM away only after other VMs have used up the node's *slack*: the free capacity
+    beyond the size of the largest VM. If the slack of the nodes that a VM may use covers the memory
+    of all VMs, the other VMs cannot use all of it up. Slack in CPUs counts as the least memory with
+    which VMs could occupy those CPUs.
+    """
+    if not (kinds := demand.on_pools):
+        return True
+    sizes = [kind.size for kind in kinds]
+    largest = Taken(max(size.vcpus for size in sizes), max(size.memory_mib for size in sizes))
+    least_mib_per_vcpu = min(size.memory_mib // max(size.vcpus, 1) for size in sizes)
+    total_mib = sum(kind.size.memory_mib * count for kind, count in kinds.items())
+
+    def slack_mib(node: str) -> int:
+        left = subtract(free[node], demand.by_replica_node.get(node, Taken(0, 0)))
+        vcpus, memory_mib = subtract(left, largest)
+        if state.nodes[node].cpus:
+            memory_mib = min(memory_mib, vcpus * least_mib_per_vcpu)
+        return max(memory_mib, 0)
+
+    def has_enough_slack(pool: str, labels: AbstractSet[tuple[str, str]]) -> bool:
+        usable = (node for node in targets if _offers(state, node, pool, labels))
+        return any(sum_mib >= total_mib for sum_mib in accumulate(map(slack_mib, usable)))
+
+    return all(starmap(has_enough_slack, {(kind.pool, kind.node_labels) for kind in kinds}))
 
 
 def _without_target(
@@ -100,6 +133,13 @@ def _without_target(
 
 def may_run_on(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Check only what a tenant's view of the state shows too, so that plans and rules agree."""
-    pool = state.pools.get(vm.location.pool)
-    has_labels = vm.spec.placement.node_labels.items() <= state.nodes[node].labels.items()
-    return node != vm.node and has_labels and pool is not None and not problem_on(pool, node)
+    labels = vm.spec.placement.node_labels.items()
+    return node != vm.node and _offers(state, node, vm.location.pool, labels)
+
+
+def _offers(
+    state: ClusterState, node: str, pool: str, labels: AbstractSet[tuple[str, str]]
+) -> bool:
+    record = state.pools.get(pool)
+    has_labels = labels <= state.nodes[node].labels.items()
+    return has_labels and record is not None and not problem_on(record, node)

@@ -6,7 +6,6 @@ run, and only enough CPUs and memory for the largest group are reserved.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from blixard.model.ha import HaMode
@@ -14,6 +13,15 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
+from blixard.state.indexes.failover_demand import NO_DEMAND, Demand, combine, demand_of_vm
+
+
+def demand_of_node(state: ClusterState, source: str) -> Demand:
+    """Return what the VMs of `source`, including the migrating VMs, need if that node fails."""
+    demand = state.failover_demand.get(source, NO_DEMAND)
+    for uuid in demand.migrating:
+        demand = combine(demand, demand_of_vm(state.vms[uuid], state.operations), 1)
+    return demand
 
 
 def vms_reserved_on(state: ClusterState, node: str) -> Iterator[VmRecord]:
@@ -40,11 +48,13 @@ def reserved(state: ClusterState, node: str, *, except_vm: str = "") -> Taken:
     The VMs of a cordoned node do not count. Those VMs are being drained, and the capacity reserved
     for their failover could otherwise block their migration to `node`.
     """
-    by_source = defaultdict(list)
-    for vm in vms_reserved_on(state, node):
-        if vm.uuid != except_vm and vm.node not in state.cordons:
-            by_source[vm.node].append(vm)
-    sums = [total_size(vms) for vms in by_source.values()]
+    excepted, sums = state.vms.get(except_vm), []
+    for source in state.failover_demand if node in state.replicas_by_node else ():
+        demand = demand_of_node(state, source)
+        if excepted is not None and excepted.node == source:
+            demand = combine(demand, demand_of_vm(excepted, state.operations), -1)
+        if node in demand.by_replica_node and source not in state.cordons:
+            sums.append(demand.by_replica_node[node])
     return Taken(
         max((size.vcpus for size in sums), default=0),
         max((size.memory_mib for size in sums), default=0),

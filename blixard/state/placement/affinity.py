@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 
 from blixard.model.errors import Code
-from blixard.model.operation import StepState
+from blixard.model.operation import PlanRecord, StepState
 from blixard.model.placement import PlacementSpec
 from blixard.model.replicated.commands import PLACEMENT_LEVEL, Command
 from blixard.model.replicated.records import VmRecord
@@ -77,8 +77,26 @@ def pending_batch_vms(state: ClusterState, parent_operation: str | UnsetType) ->
     if the operation does not exist.
     """
     operation = state.operations.get(parent_operation or "")
-    steps = () if operation is None or operation.plan is UNSET else operation.plan.steps
-    return frozenset(step.vm for step in steps if step.state is not StepState.DONE)
+    if operation is None or operation.plan is UNSET:
+        return frozenset()
+    return _pending_vms(operation.plan)
+
+
+class _PendingVms:
+    """Caches the pending VMs of the latest plan, because planning asks for them in each step."""
+
+    def __init__(self) -> None:
+        self._cached: tuple[object, frozenset[str]] = (None, frozenset())
+
+    def __call__(self, plan: PlanRecord) -> frozenset[str]:
+        known, uuids = self._cached
+        if known is not plan:
+            uuids = frozenset(step.vm for step in plan.steps if step.state is not StepState.DONE)
+            self._cached = plan, uuids
+        return uuids
+
+
+_pending_vms = _PendingVms()
 
 
 def allowed_nodes(

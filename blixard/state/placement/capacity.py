@@ -73,8 +73,7 @@ def compute_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
 
     This is the check for a failover, so the capacity reserved for failovers counts as available.
     """
-    candidates = _shortages(state, node, vm, on=None, is_failover=True)
-    reason = next((reason for reason, kind in candidates if kind != "disk"), "")
+    reason, _ = next(_shortages(state, node, vm, on=None, is_failover=True), ("", ""))
     return redact_usage(reason) if isinstance(state, ScopedState) else reason
 
 
@@ -239,7 +238,7 @@ def _shortages(
         if state.leases and state.pools and not is_failover:
             growth = Taken(needs.vcpus - own.vcpus, needs.memory_mib - own.memory_mib)
             yield from _pool_reserve_shortages(state, node, vm, growth)
-    if reason := disk_space_blocker(state, node, vm):
+    if not is_failover and (reason := disk_space_blocker(state, node, vm)):
         yield reason, "disk"
 
 

@@ -11,7 +11,14 @@ from rpds import HashTrieMap
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import addresses as address_index
-from blixard.state.indexes import affinity_groups, macs, node_load, node_usage, vms_by_node
+from blixard.state.indexes import (
+    affinity_groups,
+    failover_demand,
+    macs,
+    node_load,
+    node_usage,
+    vms_by_node,
+)
 from blixard.state.indexes import replicas as replica_index
 from blixard.state.indexes import volumes as volume_index
 
@@ -28,6 +35,7 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         "vms": vms,
         "vm_writes": state.vm_writes.with_write(state.vms, vms, vm.uuid),
         "groups": affinity_groups.update_index(state.groups, old, vm, state.operations),
+        "failover_demand": failover_demand.update_index(state.failover_demand, old, vm),
     }
     if not node_load.is_unchanged(old, vm):
         old_loads, new_loads = (
@@ -45,6 +53,8 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         changed["vms_by_volume"] = volume_index.update_index(state.vms_by_volume, vm.uuid, old, vm)
     if vm.armed_epoch is not UNSET or old.armed_epoch is not UNSET:
         changed["armed_by_node"] = _armed_index(state, old, vm)
+    if vm.has_devices or old.has_devices:
+        changed["device_users_by_node"] = _device_user_index(state, old, vm)
     if vm.standbys is not old.standbys:
         changed["replicas_by_node"] = replica_index.update_index(
             state.replicas_by_node, vm.uuid, old, vm
@@ -71,6 +81,15 @@ def _armed_index(
     if old is not None and old.is_armed:
         index = vms_by_node.without_vm(index, old)
     return vms_by_node.with_vm(index, new) if new is not None and new.is_armed else index
+
+
+def _device_user_index(
+    state: ClusterState, old: VmRecord | None, new: VmRecord | None
+) -> vms_by_node.VmsByNode:
+    index = state.device_users_by_node
+    if old is not None and old.has_devices:
+        index = vms_by_node.without_vm(index, old)
+    return vms_by_node.with_vm(index, new) if new is not None and new.has_devices else index
 
 
 def with_loads(
@@ -105,12 +124,14 @@ def _insert(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms_by_node=vms_by_node.with_vm(state.vms_by_node, vm),
         vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, None, vm),
         armed_by_node=_armed_index(state, None, vm),
+        device_users_by_node=_device_user_index(state, None, vm),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, None, vm),
         macs=macs.update_index(state.macs, vm.uuid, (), vm.spec.nics),
         addresses=address_index.update_index(state.addresses, vm.uuid, (), vm.spec.nics),
         clones=clones if vm.clone_of is UNSET else clones.insert(vm.uuid, vm.clone_of),
         **_load_fields(state, {}, node_load.loads_of_vm(vm, state.operations)),
         groups=affinity_groups.update_index(state.groups, None, vm, state.operations),
+        failover_demand=failover_demand.update_index(state.failover_demand, None, vm),
     )
 
 
@@ -125,6 +146,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms_by_node=vms_by_node.without_vm(state.vms_by_node, vm),
         vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, vm, None),
         armed_by_node=_armed_index(state, vm, None),
+        device_users_by_node=_device_user_index(state, vm, None),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, vm, None),
         macs=macs.update_index(state.macs, vm.uuid, vm.spec.nics, ()),
         addresses=address_index.update_index(state.addresses, vm.uuid, vm.spec.nics, ()),
@@ -132,6 +154,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         runs=state.runs.discard(vm.uuid),
         **_load_fields(state, node_load.loads_of_vm(vm, state.operations), {}),
         groups=affinity_groups.update_index(state.groups, vm, None, state.operations),
+        failover_demand=failover_demand.update_index(state.failover_demand, vm, None),
     )
 
 
@@ -146,6 +169,7 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         vms_by_node=vms_by_node.build_index(table.values()),
         vms_by_volume=volume_index.build_index(table.values()),
         armed_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.is_armed),
+        device_users_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.has_devices),
         replicas_by_node=replica_index.build_index(table.values()),
         macs=macs.build_index(table.values()),
         addresses=address_index.build_index(table.values()),
@@ -153,6 +177,7 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
             {vm.uuid: vm.clone_of for vm in table.values() if vm.clone_of is not UNSET}
         ),
         loads=loads,
+        failover_demand=failover_demand.build_index(table.values()),
         memory_usage=node_usage.build_index(state.nodes, loads),
         groups=affinity_groups.build_index(table.values(), state.operations),
     )

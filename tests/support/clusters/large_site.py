@@ -34,7 +34,7 @@ from blixard.state.tables import vms as vm_table
 from tests.support.storage.pools import with_safe_fencing
 
 IMAGE, POOL, NETWORK, GROUP, SCHEDULE = "tiny:1", "nas", "overlay", "web", "nightly"
-_SHA256 = "5" * 64
+IMAGE_SHA256 = "5" * 64
 _VOTERS_MAX = 5
 _MEMORY_MIB = (1024, 2048, 4096)
 _HOST_MIB_PER_VM = 6144
@@ -58,7 +58,7 @@ def _resources(names: tuple[str, ...], now_ms: int) -> ClusterState:
     image = ImageRecord(
         name="tiny",
         version="1",
-        sha256=_SHA256,
+        sha256=IMAGE_SHA256,
         format=ImageFormat.RAW,
         size_bytes=1 << 20,
         virtual_size_bytes=1 << 20,
@@ -70,7 +70,9 @@ def _resources(names: tuple[str, ...], now_ms: int) -> ClusterState:
         reports=dict.fromkeys(names, PoolReport(token="t", size_mib=1 << 30, free_mib=1 << 29)),
         verified=names,
     )
-    network = NetworkRecord(spec=NetworkSpec(name=NETWORK, subnet="10.64.0.0/16"), number=1)
+    network = NetworkRecord(
+        spec=NetworkSpec(name=NETWORK, subnet="10.64.0.0/16", mtu=1450), number=1
+    )
     group = SecurityGroupRecord(spec=SecurityGroupSpec(name=GROUP), tenant=DEFAULT)
     backups = BackupScheduleSpec(name=SCHEDULE, all_vms=True, store="nas", every_seconds=86_400)
     return ClusterState(
@@ -138,7 +140,7 @@ def _vm(number: int, nodes: Sequence[str], now_ms: int) -> VmRecord:
         spec=spec,
         node=nodes[position],
         image=IMAGE,
-        image_sha256=_SHA256,
+        image_sha256=IMAGE_SHA256,
         image_format=ImageFormat.RAW,
         disk_bytes=1 << 30,
         power=Power.RUNNING,
