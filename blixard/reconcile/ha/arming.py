@@ -15,7 +15,7 @@ be complete before the next:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from blixard.guard.decision import lease_holds
 from blixard.guard.messages import Instructions, Status
@@ -24,7 +24,6 @@ from blixard.model.ha import LeaseState
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.ha.requirements import arming_blocker
 
 
 class Ability(Value, frozen=True):
@@ -48,6 +47,36 @@ class Ability(Value, frozen=True):
         same_kind = (lease.guard, lease.watchdog_ms > 0) == (self.guard, self.watchdog_ms > 0)
         is_active = lease.state is LeaseState.ACTIVE
         return is_active and same_kind and lease.watchdog_ms >= self.watchdog_ms
+
+
+class VmSets(Value, frozen=True):
+    """The UUIDs of a node's VMs by their properties, so that a pass need not read each record."""
+
+    owned: frozenset[str] = frozenset()
+    armed: frozenset[str] = frozenset()
+    fenced_by_kill: frozenset[str] = frozenset()
+    with_devices: frozenset[str] = frozenset()
+
+    @classmethod
+    def of(cls, vms: Collection[VmRecord]) -> VmSets:
+        """Return the sets for a node's VMs that are armed or ask for high availability."""
+        return cls(
+            owned=frozenset(vm.uuid for vm in vms),
+            armed=frozenset(vm.uuid for vm in vms if vm.is_armed),
+            fenced_by_kill=frozenset(vm.uuid for vm in vms if vm.is_fenced_by_kill),
+            with_devices=frozenset(vm.uuid for vm in vms if vm.has_devices),
+        )
+
+
+class Verdicts(Value, frozen=True):
+    """Which VMs may be armed, by UUID.
+
+    :param viable: the VMs that meet the requirements, and that another node could run.
+    :param undecided: the VMs without a current forecast, which stay armed or disarmed as they are.
+    """
+
+    viable: frozenset[str] = frozenset()
+    undecided: frozenset[str] = frozenset()
 
 
 class ArmingPlan(Value, frozen=True):
@@ -89,13 +118,7 @@ def current_ability(
     return Ability(guard=True, watchdog_ms=expected_watchdog_ms)
 
 
-def is_lost(state: ClusterState, node: str, uuid: str) -> bool:
-    """Return whether a VM has left the node, so that a guest that remains there must not run."""
-    if any(
-        (old_disk.vm, old_disk.node, old_disk.awaited) == (uuid, node, True)
-        for old_disk in state.old_disks.values()
-    ):
-        return True
+def _has_left(state: ClusterState, node: str, uuid: str) -> bool:
     if (vm := state.vms.get(uuid)) is not None:
         return vm.node != node
     return any(
@@ -104,62 +127,55 @@ def is_lost(state: ClusterState, node: str, uuid: str) -> bool:
     )
 
 
-def with_lost_guests(instructions: Instructions, state: ClusterState, node: str) -> Instructions:
+def with_lost_guests(
+    instructions: Instructions, state: ClusterState, node: str, vms: VmSets
+) -> Instructions:
     """Return the instructions, with a guarded guest marked as lost if its VM has left the node.
 
     The guard kills lost guests. Call this function whenever the lease's deadline is extended or a
     guest is taken off the guard's list. Both actions thaw frozen guests, and must not thaw a guest
     whose VM has failed over.
     """
-    lost = frozenset(uuid for uuid in instructions.guarded if is_lost(state, node, uuid))
+    lost = instructions.guarded.intersection(
+        disk.vm for disk in state.old_disks.values() if disk.node == node and disk.awaited
+    )
+    lost |= {uuid for uuid in instructions.guarded - vms.owned if _has_left(state, node, uuid)}
     return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
 
 
-def can_be_listed(vm: VmRecord, instructions: Instructions, *, kills_shared: bool) -> bool:
-    """Return whether the guard can fence the guest as its pool and its devices require.
+def unlistable(vms: VmSets, instructions: Instructions, *, kills_shared: bool) -> frozenset[str]:
+    """Return the guests that the guard cannot fence as their pools and their devices require.
 
     The guard must kill a guest that is on a shared pool or has host devices, and freezes any other
     guest. The guard's list records which action applies. If the required action changes, the VM is
     therefore disarmed, and its guest is then listed again with the other action.
     """
-    if vm.is_fenced_by_kill and not kills_shared:
-        return False
-    is_listed = vm.uuid in instructions.guarded
-    return not is_listed or vm.is_fenced_by_kill == (vm.uuid in instructions.shared)
+    with_wrong_action = instructions.guarded & (vms.fenced_by_kill ^ instructions.shared)
+    return with_wrong_action if kills_shared else with_wrong_action | vms.fenced_by_kill
 
 
 def plan_arming(
     state: ClusterState,
     node: str,
-    vms: Iterable[VmRecord],
+    vms: VmSets,
     instructions: Instructions,
     *,
-    viable: frozenset[str],
+    verdicts: Verdicts,
     ability: Ability,
     acknowledged: bool,
     now: float,
-    now_ms: int,
     kills_shared: bool = True,
 ) -> ArmingPlan:
     """Return the node's next steps.
 
-    :param vms: the node's VMs, or at least those that are armed or ask for high availability.
-    :param viable: the UUIDs of the VMs that another node could run.
     :param acknowledged: whether the guard enforces `instructions`.
     :param now: the current time on the clock that the lease's deadline refers to.
-    :param now_ms: the node's wall clock.
     :param kills_shared: whether the guard can fence a guest on a shared pool.
     """
-    owned = {vm.uuid: vm for vm in vms}
-    armed = {uuid for uuid, vm in owned.items() if vm.is_armed}
-    wanted = {
-        uuid
-        for uuid, vm in owned.items()
-        if ability.guard
-        and uuid in viable
-        and not arming_blocker(state, vm, now_ms)
-        and can_be_listed(vm, instructions, kills_shared=kills_shared)
-    }
+    armed, wanted = vms.armed, frozenset[str]()
+    if ability.guard:
+        kept = verdicts.undecided & vms.owned & (instructions.guarded | armed)
+        wanted = (verdicts.viable | kept) - unlistable(vms, instructions, kills_shared=kills_shared)
     # List new guests only while the lease is valid. Otherwise the guard would freeze them at once.
     is_ready = (
         acknowledged
@@ -168,11 +184,11 @@ def plan_arming(
         and ability.is_recorded(state.leases.get(node))
     )
     unlisted = wanted - instructions.guarded - instructions.lost
-    unarmed = (wanted & instructions.guarded) - armed if is_ready else set()
+    unarmed = (wanted & verdicts.viable & instructions.guarded) - armed if is_ready else ()
     return ArmingPlan(
         # List an armed VM's guest even if the node is not ready. After a boot of the host, VMs are
         # still armed although the guard's list is empty.
         to_list=frozenset(unlisted if is_ready else unlisted & armed),
-        to_arm={uuid: owned[uuid].permit_epoch for uuid in unarmed},
+        to_arm={uuid: state.vms[uuid].permit_epoch for uuid in unarmed},
         to_disarm=frozenset((instructions.guarded | armed) - wanted),
     )

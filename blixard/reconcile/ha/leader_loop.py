@@ -12,7 +12,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 import structlog
 from msgspec import to_builtins
@@ -25,8 +26,11 @@ from blixard.model.replicated.ha import ExpireLease, LiftBan, NoteOutageWait
 from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm_recovery import RecoverVm
+from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries, plan_expiries
-from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.failover import leases_awaiting_failover, plan_failovers
+from blixard.scheduler.ha.forecast import INLINE_VMS_MAX
+from blixard.scheduler.ha.forecast_inputs import have_same_hosts
 from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
@@ -34,6 +38,8 @@ from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
 
 CHECK_SECONDS = 0.25
 """The interval between checks of the leases while any VM is armed.
@@ -139,21 +145,45 @@ class HaLeaderLoop:
             for query in plan_bmc_queries(state, watch, ports.timings):
                 if (key := f"BMC of {query.node}") not in self._jobs:
                     self._start(key, self._ask_bmc(ports.ask_bmc, query))
-        if "failovers" not in self._jobs and (
-            failovers := plan_failovers(state, watch, age_ms=ports.age_ms(), timings=ports.timings)
-        ):
-            self._start("failovers", self._propose_all([*failovers]))
-        elif "failovers" not in self._jobs and watch.now_ms >= self._handovers_due_ms:
-            self._check_handovers(state, watch.now_ms)
+        is_due = leases_awaiting_failover(state) or watch.now_ms >= self._handovers_due_ms
+        if is_due and "failovers" not in self._jobs:
+            self._start("failovers", self._fail_over(state, watch))
 
-    def _check_handovers(self, state: ClusterState, now_ms: int) -> None:
+    async def _fail_over(self, state: ClusterState, watch: LeaseWatch) -> None:
+        """Take the due failovers of fenced nodes, or else the next steps of the handovers."""
         ports = self._ports
-        commands, self._ready_since_ms = plan_handovers(
-            state, self._ready_since_ms, now_ms=now_ms, age_ms=ports.age_ms(), timings=ports.timings
+        plan = partial(plan_failovers, state, watch, age_ms=ports.age_ms(), timings=ports.timings)
+        failovers = await self._plan(state, plan) if leases_awaiting_failover(state) else None
+        if failovers and not cluster_brake(ports.state(), self._watch):
+            await self._propose_all([*failovers])
+        elif watch.now_ms >= self._handovers_due_ms:
+            await self._hand_over(ports.state(), watch.now_ms)
+
+    async def _hand_over(self, state: ClusterState, now_ms: int) -> None:
+        plan = partial(
+            plan_handovers,
+            state,
+            self._ready_since_ms,
+            now_ms=now_ms,
+            age_ms=self._ports.age_ms(),
+            timings=self._ports.timings,
         )
-        self._handovers_due_ms = now_ms + HANDOVER_CHECK_MS
-        if commands:
-            self._start("failovers", self._propose_all([*commands]))
+        if (handovers := await self._plan(state, plan)) is not None:
+            self._ready_since_ms = handovers.ready_since_ms
+            self._handovers_due_ms = now_ms + HANDOVER_CHECK_MS
+            await self._propose_all([*handovers.commands])
+
+    async def _plan(self, state: ClusterState, plan: Callable[[], T]) -> T | None:
+        """Return the result of `plan`, or None if a host or the leader has changed meanwhile.
+
+        A change of a VM needs no new plan, because the rules check each command against the VMs.
+        """
+        if len(state.vms) <= INLINE_VMS_MAX:
+            return plan()
+        leader_since_ms = self._watch.leader_since_ms
+        result = await asyncio.to_thread(plan)
+        is_same_leader = self._watch.leader_since_ms == leader_since_ms
+        return result if is_same_leader and have_same_hosts(state, self._ports.state()) else None
 
     def _is_log_working(self, state: ClusterState, status: RaftStatus) -> bool:
         """Return whether this node has recently applied an entry or completed a ReadIndex.

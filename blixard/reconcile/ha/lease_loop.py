@@ -31,13 +31,15 @@ from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha.arming import (
     Ability,
     ArmingPlan,
+    Verdicts,
+    VmSets,
     current_ability,
     plan_arming,
     with_lost_guests,
 )
 from blixard.reconcile.ha.guard_link import GuardLink
 from blixard.reconcile.ha.handover import handed_over_guests, has_exited, needs_reset
-from blixard.reconcile.ha.prospects import Prospects, assess
+from blixard.reconcile.ha.prospect_tracker import ProspectTracker
 from blixard.reconcile.ha.renewal import LeasePorts, send_renewal
 from blixard.reconcile.local_vms import LocalVms
 from blixard.state.ha.requirements import quorum_blocker
@@ -74,10 +76,11 @@ class LeaseLoop:
         self._handovers = LocalVms(ports.node, lambda vm: vm.current_handover is not None)
         self._confirming_task: asyncio.Task[None] | None = None
         self._is_busy: Callable[[str], bool] = lambda uuid: False
-        self._prospects = Prospects()
+        self._vm_sets = VmSets()
         self._tasks: set[asyncio.Task[None]] = set()
         self._arming_task: asyncio.Task[None] | None = None
         self._wakeup = asyncio.Event()
+        self._prospects = ProspectTracker(ports, guard.clock, self._spawn, self._wakeup.set)
         self._pass_done = asyncio.Event()
         # After a restart, the local state can be older than the state from which the guard's
         # instructions were derived. The guard's list is therefore left unchanged until this node
@@ -105,8 +108,7 @@ class LeaseLoop:
     @property
     def has_armed_guests(self) -> bool:
         """Whether any VM is armed or on the guard's list. If so, `close` releases the lease."""
-        is_armed = any(vm.is_armed for vm in self._vms.vms.values())
-        return is_armed or bool(self.guard.instructions.guarded)
+        return bool(self._vm_sets.armed or self.guard.instructions.guarded)
 
     def announce_shutdown(self) -> None:
         """Announce the host's shutdown from now on, instead of renewing the lease.
@@ -229,9 +231,17 @@ class LeaseLoop:
             state = self._ports.state()
             lease = state.leases.get(self._ports.node)
             inputs = (lease, state.level, state.ha_disarmed, id(state.members))
-            if self._vms.refresh(state) + self._handovers.refresh(state) or inputs != last:
+            self._refresh_vms()
+            if inputs != last:
                 self._wakeup.set()
             last = inputs
+
+    def _refresh_vms(self) -> None:
+        """Read the node's VMs from the newest state, and wake the loop if any has changed."""
+        state = self._ports.state()
+        if self._vms.refresh(state) + self._handovers.refresh(state):
+            self._vm_sets = VmSets.of(self._vms.vms.values())
+            self._wakeup.set()
 
     async def _run(self) -> None:
         while True:
@@ -254,14 +264,14 @@ class LeaseLoop:
     def _run_pass(self) -> None:
         """Take all steps that are possible now. Proposals run as tasks, so none delays another."""
         self.guard.refresh()
-        self._vms.refresh(self._ports.state())
-        self._handovers.refresh(self._ports.state())
+        self._refresh_vms()
         if self._is_caught_up:
             self._update_instructions()
             self._confirm_handovers()
+            verdicts = self._prospects.verdicts()
             is_idle = self._arming_task is None or self._arming_task.done()
             if is_idle and not self._is_host_shutting_down:
-                self._start_arming(self._plan())
+                self._start_arming(self._plan(verdicts))
         self._renew_if_due()
         if (frozen := self.guard.frozen_guests()) != self.frozen:
             if frozen - self.frozen and not self.guard.lease_holds:
@@ -288,7 +298,9 @@ class LeaseLoop:
         return self._ability().is_recorded(self._ports.state().leases.get(self._ports.node))
 
     def _with_lost_guests(self) -> Instructions:
-        return with_lost_guests(self.guard.instructions, self._ports.state(), self._ports.node)
+        self._refresh_vms()
+        ports = self._ports
+        return with_lost_guests(self.guard.instructions, ports.state(), ports.node, self._vm_sets)
 
     def _instruct(self, instructions: Instructions) -> None:
         """Instruct the guard. After a failure the old instructions apply, which is always safe."""
@@ -305,7 +317,7 @@ class LeaseLoop:
         given_up = handed_over.union(self._handovers.vms)
         shared = {uuid for uuid, vm in self._handovers.vms.items() if has_shared_disk(state, vm)}
         # A guest can boot with a new device before its node has a quorum to arm the VM again.
-        shared |= {uuid for uuid, vm in self._vms.vms.items() if vm.has_devices}
+        shared |= self._vm_sets.with_devices
         instructions = instructions._replace(
             lost=instructions.lost | given_up, shared=(instructions.shared - handed_over) | shared
         )
@@ -341,37 +353,22 @@ class LeaseLoop:
         else:
             await asyncio.sleep(RETRY_SECONDS)
 
-    def _viable_vms(self) -> frozenset[str]:
-        ports = self._ports
-        if self._vms.vms:
-            self._prospects = assess(
-                self._prospects,
-                ports.state(),
-                ports.node,
-                now=self.guard.clock(),
-                now_ms=ports.now_ms(),
-                lease_seconds=ports.lease_seconds,
-                needs_voters=ports.needs_voters,
-            )
-        return self._prospects.viable
-
-    def _plan(self) -> ArmingPlan:
+    def _plan(self, verdicts: Verdicts) -> ArmingPlan:
         return plan_arming(
             self._ports.state(),
             self._ports.node,
-            self._vms.vms.values(),
+            self._vm_sets,
             self.guard.instructions,
-            viable=self._viable_vms(),
+            verdicts=verdicts,
             ability=self._ability(),
             acknowledged=self.guard.is_acknowledged,
             now=self.guard.clock(),
-            now_ms=self._ports.now_ms(),
             kills_shared=self.guard.status is not None and self.guard.status.kills_shared,
         )
 
     def _start_arming(self, plan: ArmingPlan) -> None:
         instructions = self.guard.instructions
-        shared = {uuid for uuid in plan.to_list if self._vms.vms[uuid].is_fenced_by_kill}
+        shared = plan.to_list & self._vm_sets.fenced_by_kill
         self._instruct(
             instructions._replace(
                 guarded=instructions.guarded | plan.to_list, shared=instructions.shared | shared

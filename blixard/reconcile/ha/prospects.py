@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from blixard.model.base import Value
 from blixard.scheduler.ha.coverage import host_loss_blocker, shut_down_nodes
-from blixard.scheduler.ha.failover import assign
-from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.forecast import Period, forecast_host, period_of
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.requirements import arming_blocker
 from blixard.state.pools import ceph_clients
 
 REARM_LEASES = 0.5
@@ -25,23 +25,29 @@ JOINT_SHUTDOWN_LEASES = 0.5
 This host may be about to shut down too. A VM that was disarmed just before would not fail over if
 its host did not return.
 """
-SECONDS_PER_VM = 0.05
-"""The pause between two simulations for each further VM, which limits their processor time."""
 
 
 class Prospects(Value, frozen=True):
     """The result of simulating the loss of this node's host.
 
     :param viable: the UUIDs of the VMs that may be armed.
-    :param held_until: when each VM that has lost its target may be armed again, at the earliest.
-    :param valid_until: when the next simulation is due.
-    :param shut_down: the nodes whose shutdown does not postpone the next simulation (again).
+    :param held_until: when each VM that has lost its target may be armed again. The time is
+        infinite while the VM has no target.
+    :param postponed_until: until when armed VMs need no target, after another host's shutdown.
+    :param shut_down: the nodes whose shutdown does not postpone the disarming (again).
+    :param valid_until: when the next of these delays ends.
     """
 
     viable: frozenset[str] = frozenset()
     held_until: dict[str, float] = {}
-    valid_until: float = -math.inf
+    postponed_until: float = -math.inf
     shut_down: frozenset[str] = frozenset()
+    valid_until: float = -math.inf
+    period: Period = Period()
+
+    def apply_at(self, now: float, now_ms: int, age_ms: int) -> bool:
+        """Return whether the time that has passed leaves the result as it is."""
+        return now < self.valid_until and self.period.includes(now_ms, age_ms)
 
 
 def assess(
@@ -60,15 +66,16 @@ def assess(
     :param now_ms: the node's wall clock.
     :param needs_voters: whether the log needs a majority of the voters. With etcd it does not.
     """
-    if now < last.valid_until:
-        return last
-    shut_down = shut_down_nodes(state)
+    assignments = forecast_host(state, node, now_ms, if_armed=True)
+    vms = [assignment.vm for assignment in assignments]
+    eligible = {vm.uuid for vm in vms if not arming_blocker(state, vm, now_ms)}
+    period, shut_down = period_of(vms, now_ms, state.age_ms), shut_down_nodes(state)
     if last.viable and shut_down - last.shut_down:
-        valid_until = now + JOINT_SHUTDOWN_LEASES * lease_seconds
-        return replace(last, valid_until=valid_until, shut_down=frozenset(state.leases))
-    assignments = assign(
-        state, node, failed_at_ms=now_ms, age_ms=state.age_ms, timings=HaTimings(), if_armed=True
-    )
+        postponed_until = now + JOINT_SHUTDOWN_LEASES * lease_seconds
+        last = replace(last, postponed_until=postponed_until, shut_down=frozenset(state.leases))
+    if now < last.postponed_until:
+        kept = last.viable & eligible & {vm.uuid for vm in vms if vm.is_armed}
+        return replace(last, viable=kept, valid_until=last.postponed_until, period=period)
     is_blocked = bool(host_loss_blocker(state, node, needs_voters=needs_voters))
     viable, held_until = set(), {}
     for assignment in assignments:
@@ -78,15 +85,15 @@ def assess(
             # both take effect without a delay.
             may_flap = not state.ha_disarmed and ceph_clients.is_complete(state, assignment.vm)
             if (assignment.vm.is_armed or uuid in last.held_until) and may_flap:
-                held_until[uuid] = now + REARM_LEASES * lease_seconds
+                held_until[uuid] = math.inf
         elif now < last.held_until.get(uuid, now):
-            held_until[uuid] = last.held_until[uuid]
-        else:
+            held_until[uuid] = min(last.held_until[uuid], now + REARM_LEASES * lease_seconds)
+        elif uuid in eligible:
             viable.add(uuid)
-    valid_until = now + SECONDS_PER_VM * (len(assignments) - 1)
     return Prospects(
         viable=frozenset(viable),
         held_until=held_until,
-        valid_until=valid_until,
         shut_down=shut_down,
+        valid_until=min(held_until.values(), default=math.inf),
+        period=period,
     )

@@ -8,13 +8,14 @@ An *armed* VM is a VM that its node will fence if the node's lease expires.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET
 
 from blixard.model.ha import HaMode, LeaseState
 from blixard.model.replicated.commands import ResolveOperation
+from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmState
@@ -55,6 +56,11 @@ class Assignment(NamedTuple):
         return not self.finishes_migration and may_lose_data(self.vm, self.target)
 
 
+def ha_vms_on(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the VMs that should fail over if the node fails."""
+    return [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
+
+
 def in_start_order(state: ClusterState, vms: Iterable[VmRecord]) -> list[VmRecord]:
     """Return the VMs in the order in which they fail over. VMs that stay off come last."""
     return sorted(vms, key=lambda vm: (not starts(state, vm), vm.spec.autostart_order, vm.name))
@@ -82,9 +88,8 @@ def assign(
     :param age_ms: the current time on the cluster's monotonic clock (`ClusterState.age_ms`).
     :param if_armed: whether to assume that the node has armed every VM that meets the requirements.
     """
-    vms = [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
     assignments = []
-    for vm in in_start_order(state, vms):
+    for vm in in_start_order(state, ha_vms_on(state, node)):
         assignment = assign_vm(
             state, vm, failed_at_ms=failed_at_ms, age_ms=age_ms, timings=timings, if_armed=if_armed
         )
@@ -136,11 +141,7 @@ def choose_target(state: ClusterState, vm: VmRecord, failed_at_ms: int) -> Assig
     reasons, is_shared = [], vm.location.is_shared
     if is_shared and (reason := requirements.disks_blocker(state, vm, failed_at_ms)):
         return Assignment(vm, reason=reason)
-    sources = failover.failover_sources(state, vm)
-    if is_shared and len(sources) > 1:
-        left = pool_reservation.left_by_replicas(state, vm.node, free_capacity(state))
-        sources.sort(key=lambda source: pool_reservation.preference(left, source.node))
-    for replica in sources:
+    for replica in _pool_targets(state, vm) if is_shared else failover.newest_replicas(state, vm):
         if not (is_shared or requirements.is_within_max_loss(vm, replica, failed_at_ms)):
             continue
         if not (reason := _target_blocker(state, vm, replica)):
@@ -150,6 +151,14 @@ def choose_target(state: ClusterState, vm: VmRecord, failed_at_ms: int) -> Assig
     return Assignment(
         vm, reason="; ".join(reasons) or requirements.replica_blocker(vm, failed_at_ms)
     )
+
+
+def _pool_targets(state: ClusterState, vm: VmRecord) -> Iterator[StandbyRecord]:
+    """Yield the shared disks as a replica on each node, best first. The first usually suffices."""
+    left = pool_reservation.left_by_replicas(state, vm.node, free_capacity(state))
+    for node in sorted(left, key=lambda node: pool_reservation.preference(left, node)):
+        if replica := failover.replica_on(state, vm, node):
+            yield replica
 
 
 def _power(state: ClusterState, vm: VmRecord) -> Power:
@@ -170,15 +179,20 @@ def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -
     return next((objection.reason for objection in objections), "")
 
 
-def plan_failovers(
-    state: ClusterState, watch: LeaseWatch, *, age_ms: int, timings: HaTimings
-) -> list[RecoverVm | ResolveOperation]:
-    """Return the failovers that are due now. The leader may propose them concurrently."""
-    expired = [
+def leases_awaiting_failover(state: ClusterState) -> list[LeaseRecord]:
+    """Return the expired leases of the nodes that still have armed VMs."""
+    return [
         lease
         for lease in state.leases.values()
         if lease.state is LeaseState.EXPIRED and lease.node in state.armed_by_node
     ]
+
+
+def plan_failovers(
+    state: ClusterState, watch: LeaseWatch, *, age_ms: int, timings: HaTimings
+) -> list[RecoverVm | ResolveOperation]:
+    """Return the failovers that are due now. The leader may propose them concurrently."""
+    expired = leases_awaiting_failover(state)
     if not expired or watch.leader_since_ms is None or cluster_brake(state, watch):
         return []
     commands = []

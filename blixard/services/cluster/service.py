@@ -7,7 +7,6 @@ from collections.abc import Callable
 from blixard import __version__
 from blixard.model import requests as r
 from blixard.model.cluster import Node
-from blixard.model.vm import VmState
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.views import records as views
@@ -36,7 +35,7 @@ class ClusterService:
             applied_index=node_ctx.consensus.applied_index,
             nodes=_node_views(state),
             vms=len(vms),
-            vms_running=sum(views.status(vm, state).state is VmState.RUNNING for vm in vms),
+            vms_running=views.count_running(vms, state),
             images=len(state.images),
             ca_sha256=node_ctx.ca_sha256,
             old_disks=len(old_disks),

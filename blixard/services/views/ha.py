@@ -9,11 +9,11 @@ from blixard.model.vm import VmState
 from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
-from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
+from blixard.scheduler.ha.failover import Assignment
 from blixard.scheduler.ha.failover_time import expected_failover_time, remaining_wait_seconds
+from blixard.scheduler.ha.forecast import TIMINGS, forecast_host, forecast_vm
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
-from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
@@ -22,13 +22,6 @@ from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import crashes, detached_volumes
 from blixard.state.vm.live_copy import live_copy_blocker
-
-_TIMINGS = HaTimings()
-"""The default timings of high availability.
-
-The configured timings are not needed here. Views read only the limit on how often a VM may fail
-over, and that limit is not configurable.
-"""
 
 
 def cluster_blocker(state: ClusterState) -> str:
@@ -44,19 +37,13 @@ def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
     """
     if vm.spec.ha is not HaMode.RESTART or vm.deleting:
         return None
-    failed_at_ms = _failure_time_ms(state, vm.node, now_ms)
-    assignment = assign_vm(
-        state, vm, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
-    )
-    return _vm_view(state, assignment, _node_blocker(state, vm.node), now_ms)
+    assignment = forecast_vm(state, vm, _failure_time_ms(state, vm.node, now_ms))
+    return _vm_view(state, assignment, _node_blockers(state, vm.node), now_ms)
 
 
 def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
     """Return what would happen to the VMs with high availability if the node's host failed now."""
-    failed_at_ms = _failure_time_ms(state, node, now_ms)
-    assignments = assign(
-        state, node, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
-    )
+    assignments = forecast_host(state, node, _failure_time_ms(state, node, now_ms))
     blocker = _node_blocker(state, node)
     vms = tuple(_vm_view(state, assignment, blocker, now_ms) for assignment in assignments)
     has_quorum = keeps_quorum(state, node)
@@ -123,13 +110,32 @@ def _node_blocker(state: ClusterState, node: str) -> str:
     return requirements.fencing_blocker(state, node) or host_loss_blocker(state, node)
 
 
+class _NodeBlockers:
+    """Caches `_node_blocker` for the latest state, because listing VMs repeats it for each VM."""
+
+    def __init__(self) -> None:
+        self._cached: tuple[object, dict[str, str]] = (None, {})
+
+    def __call__(self, state: ClusterState, node: str) -> str:
+        known, by_node = self._cached
+        if known is not state:
+            by_node = {}
+            self._cached = state, by_node
+        if node not in by_node:
+            by_node[node] = _node_blocker(state, node)
+        return by_node[node]
+
+
+_node_blockers = _NodeBlockers()
+
+
 def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now_ms: int) -> VmHa:
     vm = assignment.vm
     problem = live_copy_blocker(vm) or node_blocker or assignment.reason
     has_failed = _has_failed(state, vm.node)
     handover, wait_seconds = vm.current_handover, 0
     if not has_failed and (fault := handover.reason if handover else faults.vm_fault(state, vm)):
-        assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=_TIMINGS)
+        assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=TIMINGS)
         ha_state, message, problem = HaState.FAILING_OVER, fault, assignment.reason
         if problem and handover is None:
             ha_state = HaState.WAITING

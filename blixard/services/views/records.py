@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum
 from functools import cache, lru_cache
 from typing import Any
@@ -106,6 +106,12 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         message=f"{outage}; at the last report, {last_report}",
         since_ms=unreachable_since(state, record.node),
     )
+
+
+def count_running(records: Iterable[VmRecord], state: ClusterState) -> int:
+    """Count the VMs whose `status` has the state RUNNING."""
+    unreachable = {name for name in state.nodes if unreachable_since(state, name)}
+    return sum(vm.state is VmState.RUNNING and vm.node not in unreachable for vm in records)
 
 
 def _migration_message(record: VmRecord, state: ClusterState) -> str:

@@ -20,16 +20,16 @@ from blixard.reconcile.ha import arming as arming_plan
 from blixard.reconcile.ha import guard_link, lease_loop
 from blixard.reconcile.ha import handover as node_handover
 from blixard.reconcile.ha.lease_loop import LeaseLoop
-from blixard.scheduler.ha import expiry, grace
+from blixard.reconcile.ha.prospect_tracker import ProspectTracker
+from blixard.scheduler.ha import expiry, forecast, grace
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.placement import filters
-from blixard.state.ha import arming, failover, leases
+from blixard.state.ha import arming, failover, leases, requirements
 from blixard.state.placement import capacity
 from blixard.state.vm import handover
 from tests.system.sim.ha.daemon import DaemonModel
 from tests.system.sim.ha.search import HaSearch
 from tests.system.sim.ha.world import Event, Storage
-from tests.system.sim.moves.cluster import VM
 from tests.system.sim.planted_model import ModelDefect
 
 
@@ -42,6 +42,14 @@ class HaDefect(ModelDefect):
     storage: Storage = Storage.REPLICAS
     has_lost_storage: bool = False
     breaks_liveness: bool = False
+
+    def find(self) -> str:
+        """Keep the forecasts of the planted rule apart from those of the real rule."""
+        forecast.clear()
+        try:
+            return super().find()
+        finally:
+            forecast.clear()
 
     def model_check(self) -> HaSearch:
         return HaSearch(
@@ -93,6 +101,13 @@ async def _unlist_first(self: LeaseLoop, uuids: frozenset[str]) -> None:
 async def _extend_first(self: LeaseLoop, deadline: float) -> None:
     self._instruct(self.guard.instructions._replace(deadline=deadline))
     await _announce(self, deadline)
+
+
+def _all_eligible_vms(self: ProspectTracker) -> arming_plan.Verdicts:
+    state, now_ms = self._ports.state(), self._ports.now_ms()
+    vms = state.vms_on(self._ports.node)
+    eligible = (vm.uuid for vm in vms if not requirements.arming_blocker(state, vm, now_ms))
+    return arming_plan.Verdicts(viable=frozenset(eligible))
 
 
 def _only_lost(instructions: Instructions, now: float) -> frozenset[str]:
@@ -262,7 +277,7 @@ HA_DEFECTS = (
     ),
     HaDefect(
         "armed_without_a_target",
-        ((LeaseLoop, "_viable_vms", _returning(frozenset({VM}))),),
+        ((ProspectTracker, "verdicts", _all_eligible_vms),),
         events=(Event.TARGET_CAPACITY,),
         breaks_liveness=True,
     ),
@@ -286,7 +301,7 @@ HA_DEFECTS = (
     ),
     HaDefect(
         "shared_guest_armed_with_an_old_guard",
-        ((arming_plan, "can_be_listed", _returning(value=True)),),
+        ((arming_plan, "unlistable", _returning(frozenset())),),
         storage=Storage.SHARED_OLD_GUARD,
     ),
     HaDefect(

@@ -86,8 +86,7 @@ class _Loop(LeaseLoop):
             self.announce_shutdown()
         self.guard.acknowledged = node.daemon.acknowledged
         self.guard.refresh()
-        self._vms.refresh(ports.state())
-        self._handovers.refresh(ports.state())
+        self._refresh_vms()
         self.frozen = self.guard.frozen_guests()
 
     def read_instructions(self) -> Instructions:
