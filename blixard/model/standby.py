@@ -8,12 +8,15 @@ increases each time the permit moves to another node.
 from __future__ import annotations
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from blixard.model.base import Value
 from blixard.model.verification import Verification
 
 PROTECT_LEVEL = 12
 """Feature level from which VMs can have replicas on other nodes."""
+REPLICA_BATCH_LEVEL = 22
+"""Feature level from which one command can report the replicas of several VMs."""
 COPIES_MAX = 3
 EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
@@ -127,6 +130,33 @@ class ReportStandbys(Value, frozen=True, tag="report_standbys"):
     uuid: str
     epoch: int
     standbys: tuple[StandbyRecord, ...]
+
+
+class ReplicaAdvance(Value, frozen=True):
+    """A newer checkpoint of the replica on `node`, which the state lists at `old_checkpoint`."""
+
+    uuid: str
+    epoch: int
+    node: str
+    old_checkpoint: str
+    checkpoint: str
+    taken_at_ms: int
+    size_bytes: int
+
+    def applied_to(self, replica: StandbyRecord) -> StandbyRecord:
+        """Return the replica's record at the newer checkpoint."""
+        return replace(
+            replica,
+            checkpoint=self.checkpoint,
+            taken_at_ms=self.taken_at_ms,
+            size_bytes=self.size_bytes,
+        )
+
+
+class AdvanceReplicas(Value, frozen=True, tag="advance_replicas"):
+    """Reports newer checkpoints of complete replicas. Proposed by the node of their VMs."""
+
+    advances: tuple[ReplicaAdvance, ...]
 
 
 class LoseStandby(Value, frozen=True, tag="lose_standby"):

@@ -46,7 +46,13 @@ from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecur
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState
 from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, DeclareLost, SetRestorePause
-from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
+from blixard.model.standby import (
+    PROTECT_LEVEL,
+    REPLICA_BATCH_LEVEL,
+    AdvanceReplicas,
+    LoseStandby,
+    ReportStandbys,
+)
 from blixard.model.verification import ReportVerification
 from blixard.state import (
     audit_descriptions,
@@ -501,6 +507,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ReportStandbys: CommandSpec(
         replica_rules.report, "", check_proposer=permits.check_proposer, level=PROTECT_LEVEL
     ),
+    AdvanceReplicas: CommandSpec(replica_rules.advance, "", level=REPLICA_BATCH_LEVEL),
     LoseStandby: CommandSpec(
         replica_rules.record_loss,
         "",

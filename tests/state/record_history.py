@@ -77,7 +77,13 @@ from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecur
 from blixard.model.replicated.state_check import CheckState
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
-from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
+from blixard.model.standby import (
+    AdvanceReplicas,
+    LoseStandby,
+    ReplicaAdvance,
+    ReportStandbys,
+    StandbyRecord,
+)
 from blixard.model.verification import ReportVerification, VerificationRecord, VerificationState
 from blixard.model.vm import (
     CloudInitSeed,
@@ -856,6 +862,16 @@ async def vm_replicas(node: InProcessNode) -> None:
     vm = node.state.vms_sorted()[0]
     replica = StandbyRecord(node="n9", checkpoint="one", taken_at_ms=1, size_bytes=4096)
     report = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=(replica,))
+    advance = ReplicaAdvance(
+        uuid=vm.uuid,
+        epoch=vm.permit_epoch,
+        node="n9",
+        old_checkpoint="zero",
+        checkpoint="one",
+        taken_at_ms=2,
+        size_bytes=8192,
+    )
+    batch = AdvanceReplicas(advances=(replace(advance, uuid="gone"), advance))
     lose = LoseStandby(uuid=vm.uuid, node="n9", checkpoint="one", error="it is gone")
     disks = (DiskDamageRecord(volume="", problem="has a damaged header"),)
     damage = ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks)
@@ -865,10 +881,13 @@ async def vm_replicas(node: InProcessNode) -> None:
         ("n1", replace(report, epoch=99)),
         ("n1", replace(report, standbys=(replica, replica))),
         ("n1", replace(report, standbys=(replace(replica, node="never"),))),
-        ("n1", report),
+        ("n1", replace(report, standbys=(replace(replica, checkpoint="zero"),))),
+        ("n9", batch),
+        ("n1", batch),
         ("n1", lose),
         ("n9", replace(lose, checkpoint="older")),
         ("n9", lose),
+        ("n1", batch),
         ("n9", damage),
         ("n1", replace(damage, epoch=99)),
         ("n1", damage),

@@ -82,7 +82,7 @@ from blixard.model.replicated.stored_spec import (
 )
 from blixard.model.restore_pause import DeclareLost, SetRestorePause
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
-from blixard.model.standby import LoseStandby, ReportStandbys
+from blixard.model.standby import AdvanceReplicas, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
@@ -763,6 +763,7 @@ Body = (
     | BeginPlan
     | AdvancePlan
     | ReportStandbys
+    | AdvanceReplicas
     | LoseStandby
     | RecoverVm
     | ReturnToOldDisk

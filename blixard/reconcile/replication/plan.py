@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from blixard.model.replicated.records import VmRecord
-from blixard.model.standby import DAMAGED, FULL, StandbyRecord
+from blixard.model.standby import DAMAGED, FULL, ReplicaAdvance, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
@@ -21,6 +21,9 @@ RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 
 FAILOVER_START_SECONDS = 30
 """How long a node postpones creating new replicas while a failed-over VM is still starting."""
+
+BATCH_SECONDS_MAX = 20.0
+"""The longest time for which a new checkpoint waits to be reported with those of other VMs."""
 
 
 def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
@@ -109,6 +112,42 @@ def is_report_urgent(reported: Sequence[StandbyRecord], current: Sequence[Standb
         )
 
     return set(map(significant_fields, reported)) != set(map(significant_fields, current))
+
+
+def as_advances(vm: VmRecord, current: Sequence[StandbyRecord]) -> list[ReplicaAdvance]:
+    """Return the replicas' changes if they are only newer checkpoints, and otherwise []."""
+    if is_report_urgent(vm.kept_standbys, current):
+        return []
+    advances = []
+    for replica in current:
+        if (reported := vm.standby_on(replica.node)) is None or reported == replica:
+            continue
+        advance = ReplicaAdvance(
+            uuid=vm.uuid,
+            epoch=vm.permit_epoch,
+            node=replica.node,
+            old_checkpoint=reported.checkpoint,
+            checkpoint=replica.checkpoint,
+            taken_at_ms=replica.taken_at_ms,
+            size_bytes=replica.size_bytes,
+        )
+        if not reported.is_whole or advance.applied_to(reported) != replica:
+            return []
+        advances.append(advance)
+    return advances
+
+
+def batch_seconds(vm: VmRecord, now_ms: int) -> float:
+    """Return how long the VM's advances may wait for a batch.
+
+    The recorded lag grows meanwhile. The wait therefore takes only a quarter of the time that is
+    left until a replica would count as late, or as too old for an automatic failover.
+    """
+    protect = vm.spec.protect
+    oldest_ms = min(replica.taken_at_ms for replica in vm.kept_standbys if replica.is_whole)
+    limit_seconds = min(vm.spec.allowed_loss_seconds, protect.late_after_seconds)
+    left_seconds = max(limit_seconds - (now_ms - oldest_ms) / 1000, 0)
+    return min(left_seconds / 4, protect.every_seconds / 3, BATCH_SECONDS_MAX)
 
 
 def retry_seconds(failures: int) -> float:

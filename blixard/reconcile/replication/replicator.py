@@ -27,6 +27,7 @@ from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.internal_errors import containing_errors
 from blixard.reconcile.replication import plan
 from blixard.reconcile.replication.ports import ReplicationPorts
+from blixard.reconcile.replication.report_batch import REPORT_SECONDS
 from blixard.reconcile.vm.plan import is_off
 from blixard.replication.index import ReplicaCheckpoint
 from blixard.replication.protocol import ReplicationConnection
@@ -41,7 +42,6 @@ _log = structlog.get_logger(__name__)
 
 REPORT_BATCH_SECONDS = 10.0
 """How long to wait for a slower replica node, so that one command reports all replicas."""
-REPORT_SECONDS = 10.0
 PROGRESS_SECONDS = 10.0
 """How often a long transfer reports the amount of data that remains."""
 _REPORT_AFTER_CONFLICTS = 3
@@ -63,6 +63,8 @@ _ERROR_LENGTH = 300
 
 SlotProvider = Callable[[StandbyRecord], AbstractAsyncContextManager[object]]
 """Returns a concurrency slot for a replica's transfer. The slots are shared by all VMs."""
+DeferReport = Callable[[VmRecord, list[StandbyRecord]], bool]
+"""Queues a report of a VM's replicas for the node's next batch. False if the report cannot wait."""
 
 
 @dataclass
@@ -95,12 +97,14 @@ class Replicator:
         uuid: str,
         ports: ReplicationPorts,
         slots: SlotProvider,
+        defer_report: DeferReport,
         *,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._uuid = uuid
         self._ports = ports
         self._slots = slots
+        self._defer_report = defer_report
         self._on_failure = on_failure
         self._now = asyncio.get_running_loop().time
         self._wakeup = asyncio.Event()
@@ -345,7 +349,8 @@ class Replicator:
                 ):
                     return batch_deadline
             try:
-                await self._propose(vm, replicas)
+                if completes_flush or not self._defer_report(vm, replicas):
+                    await self._propose(vm, replicas)
             finally:
                 self._release_flush_waiters(served)
             # A report that precedes the interval's updates does not count as their report.

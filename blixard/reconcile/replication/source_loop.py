@@ -11,14 +11,18 @@ from operator import is_not
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.model.standby import StandbyRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import REPLICA_BATCH_LEVEL, StandbyRecord
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.replication.plan import (
     FAILOVER_START_SECONDS,
+    as_advances,
+    batch_seconds,
     is_starting_after_failover,
 )
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.replicator import Replicator
+from blixard.reconcile.replication.report_batch import ReportBatch
 from blixard.reconcile.replication.verification_loop import VerificationLoop
 from blixard.reconcile.vm.disk_checks import check_suspects
 
@@ -28,6 +32,8 @@ LAST_CHANGES_SECONDS = 20.0
 """How long to wait for the last changes to be replicated when a guest or the daemon stops."""
 RESYNC_SECONDS = 60.0
 """How often replica nodes are chosen again, to replace a node that has long been unreachable."""
+BATCH_VMS_MIN = 8
+"""With fewer replicated VMs on a node, batches save too few log entries to be worth their delay."""
 UPDATE_CONCURRENCY = 4
 """The limit on concurrent updates for each replica node.
 
@@ -48,6 +54,7 @@ class ReplicationSourceLoop:
         self._slots: dict[tuple[str, bool], asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(UPDATE_CONCURRENCY)
         )
+        self._batch = ReportBatch(ports.vms.propose)
         self._tasks: list[asyncio.Task[None]] = []
         ports.vms.before_stop_hooks.append(self.send_last_changes)
 
@@ -57,7 +64,13 @@ class ReplicationSourceLoop:
         verification = VerificationLoop(
             self._ports, self._wait_for_failover_starts, on_failure=self._on_failure
         )
-        for work in (self._watch_state(), self._resync_periodically(), checks, verification.run()):
+        for work in (
+            self._watch_state(),
+            self._resync_periodically(),
+            checks,
+            verification.run(),
+            self._batch.run(),
+        ):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:
@@ -82,6 +95,14 @@ class ReplicationSourceLoop:
 
     async def _send_all_last_changes(self) -> None:
         await asyncio.gather(*map(self.send_last_changes, list(self._replicators)))
+
+    def _defer_report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> bool:
+        has_level = self._ports.vms.state().level >= REPLICA_BATCH_LEVEL
+        if not has_level or len(self._replicators) < BATCH_VMS_MIN:
+            return False
+        if advances := as_advances(vm, replicas):
+            self._batch.add(advances, batch_seconds(vm, self._ports.now_ms()))
+        return bool(advances)
 
     @asynccontextmanager
     async def _slot_for(self, replica: StandbyRecord) -> AsyncIterator[None]:
@@ -122,7 +143,11 @@ class ReplicationSourceLoop:
             for uuid, old, new in changes:
                 if old is None:
                     self._replicators[uuid] = Replicator(
-                        uuid, self._ports, self._slot_for, on_failure=self._on_failure
+                        uuid,
+                        self._ports,
+                        self._slot_for,
+                        self._defer_report,
+                        on_failure=self._on_failure,
                     )
                 elif new is not None:
                     self._replicators[uuid].wake()

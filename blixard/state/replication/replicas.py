@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
+from blixard.model.standby import AdvanceReplicas, LoseStandby, ReportStandbys, StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
@@ -36,6 +36,23 @@ def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Rul
         if replica.pool and (pool is None or not pool.spec.includes(replica.node)):
             raise Refused(Code.CONFLICT, f"node {replica.node} has no pool {replica.pool}")
     return vm_table.put(state, replace(vm, standbys=body.standbys or UNSET)), vm.uuid
+
+
+def advance(state: ClusterState, command: c.Command, body: AdvanceReplicas) -> RuleResult:
+    """Record newer checkpoints. The command is never refused.
+
+    An entry has waited for its batch, so it is skipped if its VM has moved since, or if its replica
+    was lost, dropped or reported again.
+    """
+    for entry in body.advances:
+        vm = state.vms.get(entry.uuid)
+        if vm is None or (vm.node, vm.permit_epoch) != (command.proposer, entry.epoch):
+            continue
+        old = vm.standby_on(entry.node)
+        if old is not None and old.is_whole and old.checkpoint == entry.old_checkpoint:
+            replicas = (entry.applied_to(old) if kept is old else kept for kept in vm.kept_standbys)
+            state = vm_table.put(state, replace(vm, standbys=tuple(replicas)))
+    return state, command.proposer
 
 
 def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> RuleResult:
