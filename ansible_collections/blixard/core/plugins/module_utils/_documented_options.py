@@ -33,7 +33,16 @@ MODULES = {
         'state': {
             'type': 'str',
             'default': 'present',
-            'choices': ['present', 'absent', 'verified', 'restored', 'disk_restored', 'file_restored', 'initialized'],
+            'choices': [
+                'present',
+                'absent',
+                'verified',
+                'restored',
+                'disk_restored',
+                'file_restored',
+                'firmware_restored',
+                'initialized',
+            ],
         },
         'name': {'type': 'str'},
         'max_age': {'type': 'str'},
@@ -730,6 +739,7 @@ MODULES = {
     'blixard_vm_recreate_disk': {
         'name': {'type': 'str', 'required': True},
         'volume': {'type': 'str'},
+        'firmware_state': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
     },
