@@ -226,6 +226,14 @@ _BMC = _group(
     """,
     *_commands("cluster.bmc", "set list check delete"),
 )
+_LOCK = _group(
+    "lock",
+    """Manage the lock that lets one owner at a time take hosts down.
+
+    See docs/operations/maintenance-lock.md.
+    """,
+    *_commands("cluster.maintenance", "show acquire renew release"),
+)
 _NODE = Group(
     "node",
     """Inspect nodes and drain them for maintenance.
@@ -237,6 +245,7 @@ _NODE = Group(
         "Maintenance": (
             *_commands("cluster.node", "cordon uncordon"),
             *_commands("migration.drain", "plan drain return"),
+            _LOCK,
         ),
         "Fencing": (_BMC,),
     },

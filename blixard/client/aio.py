@@ -25,6 +25,7 @@ from blixard.client.calls.ha import HaCalls
 from blixard.client.calls.image_copies import ImageCopyCalls
 from blixard.client.calls.images import ImageCalls
 from blixard.client.calls.lost_disks import LostDiskCalls
+from blixard.client.calls.maintenance import MaintenanceCalls
 from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
@@ -57,6 +58,7 @@ class AsyncClient(
     VmBackupCalls,
     OperationCalls,
     DeletedVmCalls,
+    MaintenanceCalls,
     RestorePauseCalls,
     LostDiskCalls,
     VmRecoveryCalls,

@@ -60,6 +60,10 @@ class Reason(StrEnum):
     DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     DISK_LOST = "disk_lost"  # a disk that has existed is missing from its storage
     LIVE_COPY = "live_copy"  # a live restore or a live import must finish first
+    MAINTENANCE_LOCKED = "maintenance_locked"  # another owner holds the maintenance lock
+    MAINTENANCE_LOCK_EXPIRED = "maintenance_lock_expired"  # `take_over` would get that lock
+    MAINTENANCE_LOCK_LOST = "maintenance_lock_lost"  # the lock was released or taken over
+    QUORUM_NEEDS_NODE = "quorum_needs_node"  # the cluster has no quorum without the node
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides

@@ -64,6 +64,7 @@ class ProblemKind(StrEnum):
     BMC_UNVERIFIED = "bmc_unverified"
     NODE_BELOW_BASELINE = "node_below_baseline"
     QEMU_OUTDATED = "qemu_outdated"
+    MAINTENANCE_LOCK = "maintenance_lock"
     NODE_CORDONED = "node_cordoned"
     NETWORK_UNAVAILABLE = "network_unavailable"
     NETWORK_PATH_DOWN = "network_path_down"

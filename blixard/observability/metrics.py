@@ -221,6 +221,11 @@ class ClusterMetrics(Collector):
             "those nodes.",
             registry=registry,
         )
+        self.maintenance_locked = Gauge(
+            "blixard_cluster_maintenance_locked",
+            "1 while an owner holds the maintenance lock.",
+            registry=registry,
+        )
         self.restore_paused = Gauge(
             "blixard_cluster_restore_paused",
             "1 while backups and cleanup are paused after a state restore.",

@@ -22,6 +22,7 @@ from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
+from blixard.model.maintenance import MaintenanceLock
 from blixard.model.network import NetworkRecord
 from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
@@ -179,6 +180,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     health: HashTrieMap[str, NodeHealth] = HashTrieMap()
     deleted_vms: HashTrieMap[str, DeletedVmRecord] = HashTrieMap()
     vm_retention_seconds: int = 0
+    maintenance_lock: MaintenanceLock | None = None
     restore_pause: RestorePause | None = None
     devices: HashTrieMap[str, tuple[HostDevice, ...]] = HashTrieMap()
     device_classes: HashTrieMap[str, DeviceClassRecord] = HashTrieMap()

@@ -21,6 +21,7 @@ from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
+from blixard.model.maintenance import MaintenanceLock
 from blixard.model.network import NetworkRecord
 from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.operation import OperationRecord
@@ -120,6 +121,7 @@ class Snapshot(Value, frozen=True):
     notifications: Notifications | UnsetType = UNSET
     offsite_copies: list[OffsiteCopyRecord] | UnsetType = UNSET
     balancing: BalancingRecord | UnsetType = UNSET
+    maintenance_lock: MaintenanceLock | UnsetType = UNSET
     restore_pause: RestorePause | UnsetType = UNSET
     devices: dict[str, tuple[HostDevice, ...]] | UnsetType = UNSET
     device_classes: dict[str, DeviceClassRecord] | UnsetType = UNSET
@@ -222,6 +224,7 @@ def _tables(state: ClusterState) -> dict[str, object]:
             ]
             or UNSET,
             vm_retention_seconds=state.vm_retention_seconds or UNSET,
+            maintenance_lock=state.maintenance_lock or UNSET,
             restore_pause=state.restore_pause or UNSET,
             devices=dict(state.devices.items()) or UNSET,
             device_classes=dict(state.device_classes.items()) or UNSET,
@@ -329,6 +332,7 @@ def decode(data: bytes) -> ClusterState:
         health=HashTrieMap(snapshot.health or {}),
         deleted_vms=HashTrieMap({record.vm.uuid: record for record in snapshot.deleted_vms or ()}),
         vm_retention_seconds=snapshot.vm_retention_seconds or 0,
+        maintenance_lock=snapshot.maintenance_lock or None,
         restore_pause=snapshot.restore_pause or None,
         devices=HashTrieMap(snapshot.devices or {}),
         device_classes=HashTrieMap(snapshot.device_classes or {}),

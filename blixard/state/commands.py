@@ -19,6 +19,7 @@ from blixard.model.device import DEVICES_LEVEL
 from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.live_copy import LIVE_COPY_LEVEL
 from blixard.model.machine_layout import LAYOUT_LEVEL
+from blixard.model.maintenance import MAINTENANCE_LOCK_LEVEL
 from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
@@ -41,6 +42,11 @@ from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLive
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
+from blixard.model.replicated.maintenance import (
+    AcquireMaintenanceLock,
+    ReleaseMaintenanceLock,
+    RenewMaintenanceLock,
+)
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
@@ -81,6 +87,7 @@ from blixard.state.nodes import (
     enrolments,
     health,
     host_shutdown,
+    maintenance,
     members,
     nodes,
     restore_pause,
@@ -153,6 +160,19 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "cluster/recovery",
         site_losses.audit_fields,
         level=RESTORE_PAUSE_LEVEL,
+    ),
+    AcquireMaintenanceLock: CommandSpec(
+        maintenance.acquire,
+        "cluster/maintenance",
+        maintenance.acquire_audit_fields,
+        level=MAINTENANCE_LOCK_LEVEL,
+    ),
+    RenewMaintenanceLock: CommandSpec(maintenance.renew, "", level=MAINTENANCE_LOCK_LEVEL),
+    ReleaseMaintenanceLock: CommandSpec(
+        maintenance.release,
+        "cluster/maintenance",
+        maintenance.release_audit_fields,
+        level=MAINTENANCE_LOCK_LEVEL,
     ),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,

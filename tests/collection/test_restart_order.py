@@ -63,6 +63,7 @@ def test_node_that_is_cut_off_restarts_first(
         "environment": {
             "PATH": f"{tmp_path}:/usr/bin:/bin",
             "NODE": "{{ inventory_hostname }}",
+            "BLIXARD_ENDPOINT": f"unix://{tmp_path}/api.sock",
             "REPAIRED_BY": repaired_by,
         },
     }

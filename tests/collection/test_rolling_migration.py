@@ -95,9 +95,7 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
 
     code, done = hosts.run(blixard_drained_tasks=str(tasks))
     assert code != 0
-    assert (
-        "no such device. The node stays cordoned until you run: blixard node uncordon node1" in done
-    )
+    assert "no such device. The node stays cordoned: repair the cause, and run the playbook" in done
     assert cluster.nodes["node1"]["state"] == "drained"
     assert hosts.reboots == []
 
@@ -153,3 +151,15 @@ def test_guests_in_an_outdated_qemu_migrate_without_a_reboot(
     assert code == 0, done
     assert (cluster.calls, hosts.reboots) == ([("drain", "node1"), ("return", "node1")], [])
     assert re.search(r"node1 +done .* 1 guest in an outdated QEMU", done)
+
+
+@pytest.mark.long
+def test_host_that_does_not_come_back_is_not_reported_as_rebooted(hosts: Hosts) -> None:
+    hosts.need_reboot(["node1"])
+    code, done = hosts.run(
+        "--limit=node1", blixard_reboot_command="/bin/true", blixard_reboot_timeout=1
+    )
+    assert code != 0
+    assert "0 of 1 hosts rebooted" in done
+    assert re.search(r"node1: the host did not come back .* run the playbook again", done), done
+    assert "uncordon" not in done

@@ -106,6 +106,10 @@ class Cluster:
         await daemon.start()
         self._daemons[here.name] = daemon
 
+    async def stop_host(self, name: str) -> None:
+        """Stop a host's daemon for good."""
+        await self._daemons.pop(name).stop()
+
     def state(self, name: str) -> ClusterState:
         """The replicated state, as a host has applied it."""
         runtime = self._daemons[name].runtime
@@ -217,7 +221,7 @@ async def test_killed_run_resumes_when_it_is_started_again(cluster: Cluster, hos
         at = await put_vms(client, cluster.root)
         hosts.need_reboot(NAMES)
         async with schedule.running():
-            killed = hosts.begin()
+            killed = hosts.begin(blixard_lock_ttl=3)
             async with asyncio.timeout(TIMEOUT_S):
                 await cluster.booting.wait()
             hosts.kill(killed)

@@ -30,6 +30,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.pools import PutPool
 from blixard.model.replicated.records import VmRecord, VmReport
@@ -346,6 +347,18 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.PurgeDeletedVmRequest(name="deleted2"),
         r.PurgeDeletedVmRequest(name="x"),
     ),
+    "ClusterService/AcquireMaintenanceLock": (
+        r.AcquireMaintenanceLockRequest(owner="alice"),
+        r.AcquireMaintenanceLockRequest(owner="bob"),
+    ),
+    "ClusterService/RenewMaintenanceLock": (
+        r.RenewMaintenanceLockRequest(owner="alice"),
+        r.RenewMaintenanceLockRequest(owner="bob"),
+    ),
+    "ClusterService/ReleaseMaintenanceLock": (
+        r.ReleaseMaintenanceLockRequest(owner="alice"),
+        r.ReleaseMaintenanceLockRequest(owner="bob"),
+    ),
     "ClusterService/DeclareLost": (
         r.DeclareLostRequest(pools=("destroyed",)),
         r.DeclareLostRequest(pools=("other",)),
@@ -539,6 +552,8 @@ async def test_repeated_request_id_gets_the_same_reply_and_is_applied_once(
     if isinstance(request, r.DeleteNotificationTargetRequest):
         setter = "NotificationService/SetNotificationTarget"
         await perform(node, setter, REQUESTS[setter][0])
+    if isinstance(request, r.RenewMaintenanceLockRequest | r.ReleaseMaintenanceLockRequest):
+        await node.propose(AcquireMaintenanceLock(owner="alice"))
     if isinstance(request, r.DeclareLostRequest):
         await node.propose(SetRestorePause(paused=True))
         spec = PoolSpec(name="destroyed", path="/mnt/destroyed", nodes=("n4",))

@@ -109,6 +109,7 @@ from tests.state.clone_history import append_clone_commands
 from tests.state.device_history import append_device_commands
 from tests.state.ha_history import append_ha_commands
 from tests.state.live_copy_history import append_live_copy_commands
+from tests.state.maintenance_history import append_maintenance_commands
 from tests.state.notification_history import append_notification_commands
 from tests.state.old_disk_history import append_old_disk_commands
 from tests.state.session_history import append_session_commands
@@ -1095,6 +1096,7 @@ async def main(target: Path) -> None:
     append_old_disk_commands(recorded)
     append_clone_commands(recorded)
     append_device_commands(recorded)
+    append_maintenance_commands(recorded)
     append_live_copy_commands(recorded)
     append_site_commands(recorded)
     history = format_history(recorded)

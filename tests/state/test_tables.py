@@ -71,6 +71,7 @@ TABLES = {
     "drills": Table("drills", None, "blixard.services.backup.access"),
     "devices": Table("devices", None, "blixard.services.views.devices"),
     "device_classes": Table("devices", None, "blixard.services.views.devices"),
+    "maintenance_lock": Table(""),  # clients poll the list of problems
     "restore_pause": Table("schedules"),
     "offsite_copies": Table("offsite_copies"),
     **dict.fromkeys(("nodes", "rooms", "cordons", "health"), Table("nodes")),
@@ -136,10 +137,12 @@ def test_every_field_is_declared() -> None:
 
 @pytest.mark.parametrize("name", [name for name in TABLES if not TABLES[name].tenant_filter])
 def test_a_table_without_a_filter_has_no_tenants(steps: list[Step], name: str) -> None:
+    # The owner of the maintenance lock is a playbook run or a person.
+    fields = {"tenant", "tenants"} | (set() if name == "maintenance_lock" else {"owner"})
     for step in changing(steps, name):
         table = getattr(step.after, name)
         for record in table.values() if isinstance(table, HashTrieMap) else [table]:
-            assert not {"tenant", "tenants", "owner"} & set(dir(getattr(record, "spec", record)))
+            assert not fields & set(dir(getattr(record, "spec", record)))
 
 
 @pytest.mark.parametrize("name", [name for name in TABLES if TABLES[name].tenant_filter == SCOPE])

@@ -69,6 +69,7 @@ def update_state_gauges(
     old_disks = disks_using_space(state)
     metrics.cluster.old_disks.set(len(old_disks))
     metrics.cluster.old_disk_bytes.set(sum(disk.size_bytes for disk in old_disks))
+    metrics.cluster.maintenance_locked.set(state.maintenance_lock is not None)
     metrics.cluster.restore_paused.set(state.restore_pause is not None)
     metrics.cluster.deleted_vms.set(len(state.deleted_vms))
     metrics.cluster.deleted_vm_bytes.set(sum(vm.size_bytes for vm in state.deleted_vms.values()))

@@ -61,6 +61,11 @@ from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
+from blixard.model.replicated.maintenance import (
+    AcquireMaintenanceLock,
+    ReleaseMaintenanceLock,
+    RenewMaintenanceLock,
+)
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -677,6 +682,9 @@ Body = (
     | ChangeVm
     | DeleteVm
     | RemoveVm
+    | AcquireMaintenanceLock
+    | RenewMaintenanceLock
+    | ReleaseMaintenanceLock
     | SetRestorePause
     | DeclareLost
     | deleted_vms.SetVmRetention

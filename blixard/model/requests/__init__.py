@@ -22,6 +22,7 @@ from blixard.model.requests.image import *
 from blixard.model.requests.image_copy import *
 from blixard.model.requests.live_copy import *
 from blixard.model.requests.lost_disk import *
+from blixard.model.requests.maintenance import *
 from blixard.model.requests.member import *
 from blixard.model.requests.network import *
 from blixard.model.requests.notification import *

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 from blixard.model import requests as r
 from blixard.model.errors import invalid
+from blixard.model.maintenance import MAINTENANCE_LOCK_LEVEL
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.state_check import STATE_CHECK_LEVEL
@@ -11,7 +14,15 @@ from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
-from blixard.services.cluster import bmcs, certificates, enrolments, join, placement_rules, platform
+from blixard.services.cluster import (
+    bmcs,
+    certificates,
+    enrolments,
+    join,
+    maintenance,
+    placement_rules,
+    platform,
+)
 from blixard.services.cluster.members import MemberService
 from blixard.services.cluster.restore_pause import (
     declare_lost,
@@ -29,6 +40,9 @@ from blixard.services.validation.fields import DAY_SECONDS, NAME, SECRET, SIZE, 
 
 ENROLMENT_SECONDS_MAX = 30 * DAY_SECONDS
 ENROLMENT_USES_MAX = 1000
+LOCK_REASON_MAX = 256
+_LOCK_OWNER_PATTERN = "[A-Za-z0-9][A-Za-z0-9@:._-]{0,127}"
+"""An owner needs no quoting in the commands that messages suggest."""
 
 
 def _check_uses(value: int, field: str) -> None:
@@ -36,11 +50,22 @@ def _check_uses(value: int, field: str) -> None:
         raise invalid(field, f"{value} is out of range: 1 to {ENROLMENT_USES_MAX}")
 
 
-def _check_pools(names: tuple[str, ...], field: str) -> None:
+def _check_names(names: tuple[str, ...], field: str) -> None:
     for name in names:
         VM_NAME.check(name, field)
 
 
+def _check_lock_owner(owner: str, field: str) -> None:
+    if not re.fullmatch(_LOCK_OWNER_PATTERN, owner):
+        raise invalid(
+            field, "use 1 to 128 letters, digits and @:._-, and begin with a letter or a digit"
+        )
+
+
+_LOCK_OWNER = {
+    "owner": Rule(_check_lock_owner, {"pattern": f"^{_LOCK_OWNER_PATTERN}$"}, required=True)
+}
+_NAMES = Rule(_check_names, {"items": {"type": "string", **VM_NAME.keywords}})
 _OPTIONAL_MEMBER = {"name": optional(VM_NAME)}
 
 _members = MemberService()
@@ -63,12 +88,36 @@ RPCS = (
         },
         check=placement_checks.check_placement_rules,
     ),
+    Rpc(r.GetMaintenanceLockRequest, maintenance.get_lock),
+    Rpc(
+        r.AcquireMaintenanceLockRequest,
+        maintenance.acquire_lock,
+        {
+            **_LOCK_OWNER,
+            "reason": line(LOCK_REASON_MAX),
+            "nodes": _NAMES,
+            "ttl_seconds": seconds(DAY_SECONDS),
+        },
+        level=MAINTENANCE_LOCK_LEVEL,
+    ),
+    Rpc(
+        r.RenewMaintenanceLockRequest,
+        maintenance.renew_lock,
+        _LOCK_OWNER,
+        level=MAINTENANCE_LOCK_LEVEL,
+    ),
+    Rpc(
+        r.ReleaseMaintenanceLockRequest,
+        maintenance.release_lock,
+        _LOCK_OWNER,
+        level=MAINTENANCE_LOCK_LEVEL,
+    ),
     Rpc(r.GetRestorePauseRequest, get_restore_pause),
     Rpc(r.SetRestorePauseRequest, set_restore_pause, level=RESTORE_PAUSE_LEVEL),
     Rpc(
         r.DeclareLostRequest,
         declare_lost,
-        {"pools": Rule(_check_pools, {"items": {"type": "string", **VM_NAME.keywords}})},
+        {"pools": _NAMES},
         level=RESTORE_PAUSE_LEVEL,
     ),
     Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS, MemberState
+from blixard.model.maintenance import ROLLING_DRAIN_REASON
 from blixard.model.placement import NodeState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.durations import roughly
@@ -181,6 +182,12 @@ def cordoned(facts: Facts) -> Iterator[Problem]:
         phase = node_state(facts.state, name)
         if phase is NodeState.DRAINING:
             remedy = f"wait for the drain: see 'blixard operation show {cordon.operation}'"
+        elif cordon.reason == ROLLING_DRAIN_REASON:
+            # An uncordon would make the next run skip the host's checks and the return of its VMs.
+            remedy = (
+                "wait for the playbook blixard.core.rolling_migration. If the playbook has ended, "
+                "repair the host if necessary, and run the playbook again"
+            )
         elif unreachable_since(facts.state, name) or not cordon.operation:
             remedy = f"after the maintenance, run 'blixard node uncordon {name}'"
         else:

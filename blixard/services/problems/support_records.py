@@ -33,7 +33,14 @@ TABLES = (
     "volumes",
 )
 """Tables are included by name, so that a new table with credentials stays out."""
-_SETTINGS = ("cluster_id", "level", "ha_disarmed", "placement_rules", "restore_pause")
+_SETTINGS = (
+    "cluster_id",
+    "level",
+    "ha_disarmed",
+    "maintenance_lock",
+    "placement_rules",
+    "restore_pause",
+)
 _FREE_TEXT_FIELDS = {"command", "description", "metadata", "network_config", "output"}
 """Users can put passwords into these fields."""
 

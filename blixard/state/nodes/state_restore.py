@@ -69,6 +69,7 @@ def _without_pending_work(state: ClusterState) -> ClusterState:
     }
     state = replace(
         state,
+        maintenance_lock=None,
         operations=HashTrieMap(),
         volumes=HashTrieMap(volumes),
         cordons=HashTrieMap(cordons),

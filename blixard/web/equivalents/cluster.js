@@ -71,6 +71,10 @@ export const CLUSTER_MAPPINGS = {
   "MemberService/RenewMemberCertificate": ({ name }) =>
     repair(`Renew the certificate of ${name}`, "cert renew", [name]),
 
+  "ClusterService/ReleaseMaintenanceLock": ({ owner }) => ({
+    task: task("Release", "the maintenance lock", "maintenance_lock", { owner, state: "released" }),
+    commands: [command("node lock release", [owner])],
+  }),
   "ClusterService/SetRestorePause": ({ resume }) => ({
     task: task(resume ? "Resume" : "Pause", "backups and cleanup", "restore_pause", {
       state: resume ? "resumed" : "paused",

@@ -96,3 +96,13 @@ async def test_unknown_problems_are_not_reported_as_none(run: Run, cluster: ApiN
     result = await run("status")
     assert (result.code, "unknown: the daemon is older" in result.out) == (0, True)
     assert json.loads((await run("status", "-o", "json")).out)["problems"] is None
+
+
+async def test_the_maintenance_lock_is_shown_and_released(run: Run, cluster: ApiNode) -> None:
+    acquire = ("node", "lock", "acquire", "alice", "--node", "n1")
+    assert "would lose its quorum without n1" in (await run(*acquire)).err
+    assert (await run(*acquire, "--allow-quorum-loss")).code == 0
+    assert (await run("node", "lock", "release", "bob")).code != 0
+    for command in ("status", "node lock show", "node lock renew alice"):
+        assert "alice holds the maintenance lock for n1" in (await run(*command.split())).out
+    await follow_remedy(run, "maintenance_lock", "cluster")

@@ -39,6 +39,7 @@ HARMLESS = {
     "IMAGE": "path controller_path node_path url url_username url_password url_headers "
     "metadata replicas pinned prefetched catalog",
     "IMAGE_EXPORT": "version",
+    "MAINTENANCE_LOCK": "owner reason ttl",
     "MEMBER": "role",
     "NETWORK": "subnet mtu bridge trunk",
     "NODE": "reason admitted_vms",
@@ -80,6 +81,7 @@ SAFE_DEFAULTS = (
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction disk_only every exec_timeout fail_fast format full host_address host_is_off include "
     "include_inactive include_witness insecure keep_identity leader limit live moves "
+    "lock_timeout quorum skip_if "
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
@@ -91,13 +93,14 @@ SAFE_DEFAULTS = (
 OTHER_STATES = (
     "present verified restored disk_restored file_restored initialized undeleted armed disarmed "
     "cancelled active cordoned drained synchronized resolved paused resumed started stopped "
-    "restarted running adopted completed firmware_restored"
+    "restarted running adopted completed firmware_restored acquired renewed released"
 )
 """The states that delete nothing without a further option."""
 
 REFUSED = {
     "DELETED_VM": "uuid",
     "DEVICE_CLASS": "addresses serials",
+    "MAINTENANCE_LOCK": "nodes",
     "NETWORK": "tenant vlan gateway_deny",
     "NODE_HEALTH_INFO": "baseline",
     "OFFSITE_COPY": "lock_days",

@@ -105,6 +105,7 @@ def _access(state: ClusterState, secrets: SecretBox) -> Iterator[tuple[Any, ...]
 
 def _activity(state: ClusterState) -> Iterator[tuple[Any, ...]]:
     yield "ha/", _fields(state, "ha_disarmed")
+    yield "maintenance_lock/", {"owner": state.maintenance_lock and state.maintenance_lock.owner}
     yield "restore_pause/", {"paused": state.restore_pause is not None}
     # The cluster starts off-site runs by itself, at any time.
     requested = (o for o in state.backup_operations.values() if o.kind != "offsite_copy")

@@ -293,6 +293,13 @@ ACTIONS = [
         "node", {**_NODE, "state": "cordoned"}, "node cordon node3", "node/node3:", varied="reason"
     ),
     Action("node", {**_NODE, "state": "active"}, "node uncordon node3", "node/node3:"),
+    Action("maintenance_lock", {"owner": "alice"}, "node lock acquire alice", "maintenance_lock/"),
+    Action(
+        "maintenance_lock",
+        {"owner": "alice", "state": "released"},
+        "node lock release alice",
+        "maintenance_lock/",
+    ),
     Action("ha", {"state": "disarmed"}, "cluster ha disarm", "ha/"),
     Action("ha", {"state": "armed"}, "cluster ha arm", "ha/"),
     Action("restore_pause", {"state": "paused"}, "cluster recovery pause", "restore_pause/"),

@@ -34,6 +34,7 @@ from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
@@ -313,6 +314,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("pool_degraded", "pool/nas", "ceph health", [lambda world: world.add_pool(warning="full")]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
     ("image_damaged", "image/tiny:1", "repaired from another node", [damage_image]),
+    ("maintenance_lock", "cluster", "lock release alice",
+     [lambda world: world.commit(AcquireMaintenanceLock(owner="alice"))]),
     ("restore_pause", "cluster", "recovery resume",
      [lambda world: world.commit(SetRestorePause(paused=True))]),
     ("ha_disarmed", "cluster", "ha arm", [lambda world: world.commit(SetHaArmed(armed=False))]),

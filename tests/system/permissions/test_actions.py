@@ -167,6 +167,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
     "ClusterService/EndFailoverWait",
+    *(f"ClusterService/{verb}MaintenanceLock" for verb in ("Acquire", "Renew", "Release")),
     *("ClusterService/SetRestorePause", "ClusterService/DeclareLost"),
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("VmService/RecreateVmDisk", "VmService/CancelLiveCopy", "PoolService/AdoptDisk"),

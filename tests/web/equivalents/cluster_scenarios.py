@@ -301,6 +301,13 @@ def _has_replica(cluster: WebCluster, name: str) -> bool:
     return protection is not None and protection.taken_at_ms > 0
 
 
+@scenario("maintenance.release")
+def maintenance_lock(cluster: WebCluster, _directory: Path) -> Rounds:
+    cluster.client.acquire_maintenance_lock("alice@desk:4711:0a1b2c3d")
+    released = {"maintenance": {"locked": False}}
+    yield [Case("maintenance.release", "/", ["Release lock"], {}, released)]
+
+
 @scenario("recovery.resume")
 def restore_pause(cluster: WebCluster, _directory: Path) -> Rounds:
     cluster.client.set_restore_pause(paused=True)

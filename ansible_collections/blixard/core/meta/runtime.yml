@@ -23,6 +23,7 @@ action_groups:
     - blixard_image_export
     - blixard_image_info
     - blixard_image_replica
+    - blixard_maintenance_lock
     - blixard_member
     - blixard_network
     - blixard_network_info
@@ -110,6 +111,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_info
     image_replica:
       redirect: blixard.core.blixard_image_replica
+    maintenance_lock:
+      redirect: blixard.core.blixard_maintenance_lock
     member:
       redirect: blixard.core.blixard_member
     network:
@@ -237,6 +240,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_info
     image_replica:
       redirect: blixard.core.blixard_image_replica
+    maintenance_lock:
+      redirect: blixard.core.blixard_maintenance_lock
     member:
       redirect: blixard.core.blixard_member
     network:

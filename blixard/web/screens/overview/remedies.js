@@ -98,6 +98,8 @@ const TABLE = [
     async (name) => openDialog((await hosts()).UncordonDialog, node(name))],
   ["node return @ --uncordon", "Return VMs", "NodeService/ReturnVms",
     async (name) => openDialog((await hosts()).ReturnDialog, { ...node(name), which: "pinned" })],
+  ["node lock release (\\S+)", "Release lock", "ClusterService/ReleaseMaintenanceLock",
+    async (owner) => openDialog((await repairs()).ReleaseLockDialog, { owner })],
   ["node drain @", "Drain", "NodeService/DrainNode",
     async (name) => openDialog((await hosts()).DrainDialog, node(name))],
   ["cluster ha arm", "Arm", "ClusterService/SetHaArmed",

@@ -78,7 +78,7 @@ def killed_runs(env: LabEnvironment) -> str:
     with GuestGroup(env, [*NAMES, *NAMES]) as guests:
         before = ask_for_reboot(env, NAMES)
         for stage, is_reached in stages.items():
-            with rolling(env) as run:
+            with rolling(env, blixard_lock_ttl=12) as run:
                 wait_until(is_reached, stage, STAGE_SECONDS)
                 assert not run.is_over, run.tail
         with rolling(env) as run:
@@ -142,7 +142,7 @@ def host_does_not_return(env: LabEnvironment) -> str:
             with rolling(env, blixard_health_timeout=DEADLINE_SECONDS) as run:
                 output = run.fails()
             assert rebooted_hosts(env, before) == [FIRST], output
-            assert f"blixard node uncordon {FIRST}" in output, output
+            assert "run the playbook again" in output, output
             assert _cordoned_nodes(env) == [FIRST], output
         finally:
             host.path(_BLOCK_START_FILE).unlink()
@@ -168,11 +168,11 @@ def maintenance_fails(env: LabEnvironment) -> str:
         assert not rebooted_hosts(env, before), output
         assert _cordoned_nodes(env) == [FIRST], output
         assert "the firmware is broken" in output, output
-        assert f"blixard node uncordon {FIRST}" in output, output
+        assert "run the playbook again" in output, output
         expect_success(env, NAMES[1], "uncordon", FIRST)
         assert not _cordoned_nodes(env)
         guests.check()
-    return "the run stopped at the first host, and printed the command that uncordons it"
+    return "the run stopped at the first host, and said how to resume"
 
 
 def return_to_full_hosts(env: LabEnvironment) -> str:

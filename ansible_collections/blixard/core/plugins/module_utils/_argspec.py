@@ -87,6 +87,7 @@ IMAGE = _spec(
 IMAGE_EXPORT = _spec("blixard_image_export")
 IMAGE_INFO = _spec("blixard_image_info")
 IMAGE_REPLICA = _spec("blixard_image_replica")
+MAINTENANCE_LOCK = _spec("blixard_maintenance_lock")
 MEMBER = _spec("blixard_member")
 NETWORK = _spec("blixard_network")
 NETWORK_INFO = _spec("blixard_network_info")

@@ -249,10 +249,16 @@ well() {
     retry "$1" ctl_own get /blixard-health >/dev/null
 }
 
+# Print the settings files that are newer than the member's process. A stopped member has none.
+outdated() {
+    [ ! -e /run/blixard-etcd ] ||
+        find $FILES/member.env /etc/systemd/system/etcd.service.d/blixard.conf -newer /run/blixard-etcd
+}
+
 # Restart the member if its settings are newer than its process, and print a line if so. With fewer
 # than three members, a short outage is unavoidable.
 refresh() {
-    if [ -z "$(find $FILES/member.env /etc/systemd/system/etcd.service.d/blixard.conf -newer /run/blixard-etcd)" ]; then
+    if [ -z "$(outdated)" ]; then
         return
     fi
     if [ "$(list | grep -c ', false$')" -ge 3 ]; then spare 1 120; fi
@@ -305,7 +311,7 @@ restore() {
 command=${1:-}
 case $command in
 ctl | backup | survey | authority | request | sign | admit | begin | promote | expel | leave | spare | well | refresh | \
-    unpack | set_aside | restore)
+    outdated | unpack | set_aside | restore)
     shift
     "$command" "$@"
     ;;

@@ -55,15 +55,16 @@
     loop_var: blixard_etcd_turn
   when: blixard_etcd_turn == inventory_hostname
 
-- name: Restart members whose settings have changed, one at a time
+- name: Find settings that changed since the member started
   ansible.builtin.command:
-    argv: ["{{ blixard_etcd_tool }}", refresh]
-  environment:
-    ETCDCTL_ENDPOINTS: "{{ blixard_etcd_client_url }}"
-  register: blixard_etcd_refreshed
-  changed_when: blixard_etcd_refreshed.stdout | length > 0
-  throttle: 1
+    argv: ["{{ blixard_etcd_tool }}", outdated]
+  register: blixard_etcd_outdated
+  changed_when: false
   when: blixard_etcd_is_member
+
+- name: Restart the outdated members
+  ansible.builtin.include_tasks: restart.yml
+  when: blixard_etcd_outdated.stdout | default('') | length > 0
 
 - name: Record the members' endpoints
   ansible.builtin.set_fact:

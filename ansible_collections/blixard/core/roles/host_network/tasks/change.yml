@@ -1,9 +1,4 @@
 ---
-- name: Refuse to change several hosts at once
-  ansible.builtin.fail:
-    msg: "Set serial: 1 on this play, or use the playbook blixard.core.host_network."
-  when: ansible_play_batch | length > 1
-
 - name: Install the rollback program
   ansible.builtin.copy:
     src: transaction.py

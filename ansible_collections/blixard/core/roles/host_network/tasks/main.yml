@@ -13,5 +13,5 @@
 
 # The condition of a block would also apply to reset_connection, which warns about any condition.
 - name: Apply and confirm the change
-  ansible.builtin.include_tasks: change.yml
+  ansible.builtin.include_tasks: change_locked.yml
   when: blixard_host_network is truthy and blixard_host_network_plan.change is truthy and not ansible_check_mode

@@ -22,14 +22,14 @@
 # The quorum does not depend on these nodes, and their new settings may reconnect them. This is a
 # separate task, because Ansible orders included files by host and not by loop item.
 - name: Restart the daemons that are cut off, one host at a time
-  ansible.builtin.include_tasks: restart.yml
+  ansible.builtin.include_tasks: restart_locked.yml
   loop: "{{ blixard_outdated }}"
   loop_control:
     loop_var: blixard_turn
   when: blixard_turn == inventory_hostname and blixard_is_cut_off | bool
 
 - name: Restart the daemons one host at a time
-  ansible.builtin.include_tasks: restart.yml
+  ansible.builtin.include_tasks: restart_locked.yml
   loop: "{{ blixard_outdated }}"
   loop_control:
     loop_var: blixard_turn

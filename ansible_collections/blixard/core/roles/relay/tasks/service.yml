@@ -74,9 +74,7 @@
       check_mode: false
 
     - name: Restart the relay
-      ansible.builtin.systemd_service:
-        name: blixard-relay.service
-        state: restarted
+      ansible.builtin.include_tasks: restart.yml
       when: blixard_relay_newer.stdout | length > 0
 
     - name: Wait until the relay listens

@@ -2,6 +2,8 @@
 # Documentation of these variables: ansible-doc -t role blixard.core.rolling_migration
 blixard_at_once: 1
 blixard_without_majority: false
+blixard_lock_timeout: 0
+blixard_lock_ttl: 60
 blixard_upgrade: running
 blixard_upgrade_tasks: ""
 blixard_debian_release: ""

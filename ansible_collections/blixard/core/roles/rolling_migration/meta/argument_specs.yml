@@ -26,6 +26,20 @@ argument_specs:
             two voters. Guests keep running.
         type: bool
         default: false
+      blixard_lock_timeout:
+        description:
+          - Seconds to wait while another run holds the maintenance lock.
+          - After that, the run fails and names the other run.
+        type: int
+        default: 0
+        version_added: 0.18.0
+      blixard_lock_ttl:
+        description:
+          - Seconds after which the maintenance lock of a killed run expires.
+          - A live run renews its lock in the background.
+        type: int
+        default: 60
+        version_added: 0.18.0
       blixard_upgrade:
         description:
           - When to upgrade the host's packages.

@@ -1,4 +1,11 @@
 ---
+- name: Check that no other run has taken over the host
+  blixard.core.blixard_maintenance_lock:
+    state: renewed
+    wait_timeout: "{{ blixard_health_timeout }}"
+  environment: "{{ blixard_host_environment }}"
+  when: blixard_holds_lock
+
 # A VM that cannot migrate back keeps running on its current node, so this does not stop the run.
 - name: Activate the node and migrate its VMs back
   blixard.core.blixard_node:

@@ -19,4 +19,6 @@
   environment: "{{ blixard_host_environment }}"
   register: blixard_reverted
   failed_when: false
-  when: blixard_has_guests and not (blixard_taken_out or blixard_left or blixard_serviced)
+  when:
+    - blixard_has_guests and not (blixard_taken_out or blixard_left or blixard_serviced)
+    - not blixard_lost_lock

@@ -1,24 +1,18 @@
 ---
 - name: Process the host
   block:
-    - name: Wait until the cluster has quorum without this host
+    - name: Wait until the node is ready
       blixard.core.blixard_node_info:
         include_witness: true
         name: "{{ blixard_member }}"
         wait: true
-        can_miss: "{{ 0 if blixard_without_majority else blixard_voters_of_turn | length }}"
         wait_timeout: "{{ blixard_health_timeout }}"
       environment: "{{ blixard_host_environment }}"
 
-    - name: Wait until etcd has quorum without this host
-      ansible.builtin.command:
-        argv:
-          - /usr/local/sbin/blixard-etcd
-          - spare
-          - "{{ blixard_etcd_of_turn | length }}"
-          - "{{ blixard_health_timeout }}"
-      changed_when: false
-      when: inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority
+    - name: Ask the cluster before the host's turn
+      ansible.builtin.include_tasks: before_disruption.yml
+      vars:
+        blixard_step: start
 
     - name: Record the health baseline
       ansible.builtin.include_tasks: baseline.yml

@@ -40,5 +40,4 @@
       node: "{{ blixard_member }}"
       result: lost
       message: >-
-        the host became unreachable. Bring it back and run the playbook again to resume, or return the node to
-        service with: blixard node uncordon {{ blixard_member }}
+        the host became unreachable. Bring it back, and run the playbook again

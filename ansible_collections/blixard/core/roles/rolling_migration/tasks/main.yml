@@ -2,6 +2,11 @@
 - name: Query the hosts
   ansible.builtin.include_tasks: ask.yml
 
+# The lock precedes the inspection, in which another run's host would look like an interrupted one.
+- name: Exclude other runs
+  ansible.builtin.include_tasks: lock.yml
+  when: blixard_answering | length > 0 and not ansible_check_mode
+
 - name: Inspect the hosts
   ansible.builtin.include_tasks: look.yml
 
@@ -15,6 +20,10 @@
   loop_control:
     loop_var: blixard_turn
     label: "{{ blixard_turn | join(', ') }}"
+
+- name: Admit other runs, unless a host has yet to reboot
+  ansible.builtin.include_tasks: unlock.yml
+  when: ansible_play_hosts | map('extract', hostvars, 'blixard_reboots') | select | length == 0
 
 - name: Show the plan
   ansible.builtin.include_tasks: forecast.yml

@@ -10,6 +10,11 @@
   ansible.builtin.include_tasks: still_on.yml
   when: blixard_still_on | length > 0
 
+- name: Ask the cluster before the reboot
+  ansible.builtin.include_tasks: before_disruption.yml
+  vars:
+    blixard_step: reboot
+
 - name: Schedule the reboot for after the run
   ansible.builtin.include_tasks: reboot_later.yml
   when: blixard_steers

@@ -1,8 +1,33 @@
 ---
-# An immediate reboot would end the run before it prints its report.
+- name: Keep the maintenance lock until the reboot
+  blixard.core.blixard_maintenance_lock:
+    ttl: "{{ blixard_last_words_seconds | int + blixard_lock_ttl | int }}"
+    quorum: ignore
+  environment: "{{ blixard_host_environment }}"
+  changed_when: false
+  when: blixard_step_lock.lock is truthy
+
+# An immediate reboot would end the run before it prints its report. The host therefore repeats the
+# checks of before_disruption.yml itself.
 - name: Reboot the host in a minute
   ansible.builtin.command:
-    argv: [sh, -c, "sleep {{ blixard_last_words_seconds }}; {{ blixard_reboot_command or 'systemctl reboot' }}"]
+    argv:
+      - sh
+      - -c
+      - |
+        check() { answer=$("$@" 2>&1) || { logger -t blixard "reboot cancelled: $answer"; exit 1; }; }
+        sleep {{ blixard_last_words_seconds }}
+        {% if blixard_checks_etcd %}
+        check {{ blixard_etcd_spare_command | map('string') | map('quote') | join(' ') }}
+        {% endif %}
+        {% if blixard_step_lock.lock %}
+        check blixard node lock renew {{ blixard_step_lock.lock.owner | quote }}
+        check blixard node lock acquire {{ blixard_step_lock.lock.owner | quote }} \
+          --node {{ blixard_member | quote }} --reason {{ blixard_mark | quote }} --ttl {{ blixard_lock_ttl | int }}s \
+          {{ '--allow-quorum-loss' if blixard_without_majority else '' }}
+        {% endif %}
+        {{ blixard_reboot_command or 'systemctl reboot' }}
+  environment: "{{ blixard_host_environment }}"
   async: 3600
   poll: 0
   changed_when: true

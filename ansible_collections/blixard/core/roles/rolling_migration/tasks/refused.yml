@@ -1,4 +1,7 @@
 ---
+- name: Admit other runs
+  ansible.builtin.include_tasks: unlock.yml
+
 - name: Report the failed preflight checks
   ansible.builtin.fail:
     msg: |-

@@ -6,6 +6,12 @@
       timeout: "{{ blixard_task_timeout }}"
   when: blixard_before_tasks | length > 0
 
+- name: Ask the cluster before the drain
+  ansible.builtin.include_tasks: before_disruption.yml
+  vars:
+    blixard_step: drain
+  when: blixard_before_tasks | length > 0 or blixard_upgrade == 'running' and blixard_to_upgrade
+
 - name: Drain the node
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"
@@ -24,6 +30,12 @@
   ansible.builtin.set_fact:
     blixard_serviced: true
 
+- name: Ask the cluster before the upgrade
+  ansible.builtin.include_tasks: before_disruption.yml
+  vars:
+    blixard_step: upgrade
+  when: blixard_upgrade == 'drained' and blixard_to_upgrade or blixard_changes_release
+
 - name: Upgrade packages while the host is drained
   ansible.builtin.include_tasks: upgrade_drained.yml
   when: blixard_upgrade == 'drained' and blixard_to_upgrade
@@ -31,6 +43,12 @@
 - name: Upgrade the host to Debian 13
   ansible.builtin.include_tasks: release.yml
   when: blixard_changes_release
+
+- name: Ask the cluster before the custom tasks
+  ansible.builtin.include_tasks: before_disruption.yml
+  vars:
+    blixard_step: tasks
+  when: blixard_drained_tasks | length > 0
 
 - name: Run the custom tasks while the host is drained
   ansible.builtin.include_tasks:

@@ -166,20 +166,34 @@ blixard_still_on: >-
   {{ blixard_running | rejectattr(0, 'in', blixard_left_there | list) | map('last') | map('trim')
      | reject('in', blixard_expendable_guests) }}
 
-# The voters in the current batch.
-blixard_voters_of_turn: >-
-  {{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') | select('in', blixard_voters) }}
+# The nodes in the current batch.
+blixard_nodes_of_turn: "{{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') }}"
+
+# A cluster with nodes of an older version has no lock.
+blixard_holds_lock: "{{ blixard_run_lock.lock | default(none) is truthy }}"
+blixard_lost_lock: "{{ blixard_step_lock.error.reason | default('') is match('maintenance_lock') }}"
 
 # The hosts in the current batch that run an etcd member set up by the role blixard.core.etcd.
 blixard_etcd_of_turn: >-
   {{ blixard_turn | zip(blixard_turn | map('extract', hostvars, 'blixard_runs_etcd')) | selectattr(1) | map('first') }}
+blixard_checks_etcd: "{{ inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority }}"
+blixard_etcd_spare_command:
+  - /usr/local/sbin/blixard-etcd
+  - spare
+  - "{{ blixard_etcd_of_turn | length }}"
+  - "{{ blixard_health_timeout }}"
 
-# The scheduling state of a host that failed.
+# Ansible also returns `rebooted` after it has given up waiting for the host.
+blixard_stays_down: "{{ blixard_rebooted.rebooted | default(false) and blixard_rebooted.failed | default(false) }}"
+
+# The scheduling state of a host that failed. An uncordon would erase the mark by which a run resumes.
 blixard_stands: >-
   {{ 'The host is the witness and has no VMs.' if not blixard_has_guests
-     else 'The node is active again.' if blixard_reverted.node.state | default('') == 'active'
+     else 'The node is left as it is: run the playbook again when the lock is free' if blixard_lost_lock
+     else 'The node is active again.'
+       if 'active' in [blixard_reverted.node.state | default(''), blixard_returned.node.state | default('')]
      else 'The node stays cordoned, as it was before the run.' if blixard_taken_out
-     else 'The node stays cordoned until you run: blixard node uncordon ' ~ blixard_member }}
+     else 'The node stays cordoned: repair the cause, and run the playbook again' }}
 
 # This host's result, for the report.
 blixard_became:
@@ -193,14 +207,16 @@ blixard_became:
   still_outdated: "{{ [] if blixard_why | default([]) else blixard_in_old_qemu | intersect(blixard_staying) }}"
   packages: "{{ blixard_due if blixard_upgraded | default({}) is changed else [] }}"
   drain: "{{ blixard_drained.operation | default(none) }}"
-  rebooted: "{{ blixard_rebooted.rebooted | default(false) }}"
+  rebooted: "{{ blixard_rebooted.rebooted | default(false) and not blixard_stays_down }}"
   resumed: "{{ blixard_work.left }}"
-  reboot_seconds: "{{ blixard_rebooted.elapsed | default(0) }}"
+  reboot_seconds: "{{ 0 if blixard_stays_down else blixard_rebooted.elapsed | default(0) }}"
   return: "{{ blixard_returned.operation | default(none) }}"
   notes: "{{ blixard_returned.warnings | default([]) }}"
   message: >-
-    {{ blixard_failure ~ '. ' ~ blixard_stands if blixard_failure
-       else 'Ansible runs on this host, so the host reboots in a minute. '
+    {{ 'the host did not come back from its reboot (' ~ blixard_rebooted.msg | default('')
+       ~ '). Repair the host, and run the playbook again' if blixard_stays_down
+       else blixard_failure ~ '. ' ~ blixard_stands if blixard_failure
+       else 'Ansible runs on this host, so the host reboots in a minute if the quorum still allows it. '
             ~ 'Run the playbook again afterwards to return the host to service' if blixard_reboots else '' }}
 
 # The results of all hosts. A host that became unreachable cannot record its own result.

@@ -1,0 +1,4 @@
+---
+galaxy_info:
+  standalone: false
+  description: Acquires the maintenance lock for a step on one host

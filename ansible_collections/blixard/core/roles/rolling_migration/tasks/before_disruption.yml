@@ -1,0 +1,23 @@
+---
+# Runs just before each step that can take the host down, because the previous step may have taken
+# hours. blixard_step is start, drain, upgrade, tasks or reboot. The lock comes last, so that no
+# other wait can outdate the cluster's answer.
+- name: Wait until etcd has quorum without this host
+  ansible.builtin.command:
+    argv: "{{ blixard_etcd_spare_command }}"
+  changed_when: false
+  when: blixard_checks_etcd
+
+# Custom tasks may have stopped the daemon. The quorum then does not depend on this host.
+- name: Wait until the cluster has quorum without this host
+  blixard.core.blixard_maintenance_lock:
+    state: "{{ 'renewed' if blixard_holds_lock else 'acquired' }}"
+    nodes: "{{ blixard_nodes_of_turn }}"
+    reason: "{{ blixard_mark }}"
+    ttl: "{{ blixard_lock_ttl }}"
+    quorum: "{{ 'ignore' if blixard_without_majority else 'keep' }}"
+    skip_if: "{{ ['no_daemon'] if blixard_serviced else [] }}"
+    wait_timeout: "{{ blixard_health_timeout }}"
+  environment: "{{ blixard_host_environment }}"
+  register: blixard_step_lock
+  changed_when: false

@@ -1,0 +1,245 @@
+"""The maintenance lock in the module and the roles, against three daemons."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ansible_collections.blixard.core.plugins.module_utils import _maintenance_lock
+from ansible_collections.blixard.core.tests.unit.api_server import ApiServer
+from blixard.client.aio import AsyncClient
+from blixard.model.replicated.members import MemberRole
+from tests.collection import test_rolling_migration_live as live
+from tests.collection.conftest import TIMEOUT_S, Play
+from tests.collection.fake_cluster import SmallCluster
+from tests.collection.hosts import Hosts
+from tests.collection.modules.conftest import result_of
+from tests.collection.test_restart_order import SYSTEMCTL
+from tests.collection.test_rolling_migration_live import NAMES, Cluster
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+cluster, hosts = live.cluster, live.hosts
+PROGRAMS = Path(sys.executable).parent
+
+
+async def lock_task(cluster: Cluster, owner: str, **arguments: Any) -> dict[str, Any]:
+    endpoint = cluster.endpoints["node1"]
+    return await asyncio.to_thread(
+        result_of, "maintenance_lock", endpoint=endpoint, owner=owner, **arguments
+    )
+
+
+def owner_of(cluster: Cluster) -> str:
+    lock = cluster.state("node1").maintenance_lock
+    return "" if lock is None else lock.owner
+
+
+@asynccontextmanager
+async def run_in_custom_task(
+    hosts: Hosts, **variables: object
+) -> AsyncIterator[Callable[[], Awaitable[tuple[int, str]]]]:
+    """Hold a run in a task on the drained node2. Yield a function that lets the run finish."""
+    tasks, busy = hosts.root / "firmware.yml", hosts.root / "busy"
+    tasks.write_text(f"- shell: touch {busy}; while [ -e {busy} ]; do sleep 0.2; done\n")
+    hosts.need_reboot(["node2"])
+    run = hosts.begin("--limit=node2", blixard_drained_tasks=str(tasks), **variables)
+
+    async def finish() -> tuple[int, str]:
+        busy.unlink()
+        output = await asyncio.to_thread(run.communicate, timeout=TIMEOUT_S)
+        return run.returncode, "".join(output)
+
+    try:
+        await asyncio.to_thread(
+            wait_until, lambda: busy.exists() or run.poll() is not None, "the task runs", TIMEOUT_S
+        )
+        assert busy.exists(), run.communicate()
+        yield finish
+    finally:
+        hosts.kill(run)
+        busy.unlink(missing_ok=True)
+
+
+async def test_one_owner_at_a_time_and_only_with_a_quorum(cluster: Cluster) -> None:
+    assert (await lock_task(cluster, "alice", nodes=["node2"], check=True))["changed"]
+    assert not owner_of(cluster)
+    for changed in (True, False):
+        result = await lock_task(cluster, "alice", nodes=["node2"], reason="memory")
+        assert (result["changed"], result["acquired"]) == (changed, changed)
+    refused = await lock_task(cluster, "bob", fails=True)
+    assert "alice holds the maintenance lock for node2 (memory)" in refused["msg"]
+    assert not (await lock_task(cluster, "bob", state="released"))["changed"]
+
+    await cluster.stop_host("node3")  # Raft still counts node3 as active
+    refused = await lock_task(cluster, "alice", state="renewed", nodes=["node2"], fails=True)
+    assert "Bring back node3" in refused["msg"]
+    await lock_task(cluster, "alice", nodes=["node3"])
+    assert (await lock_task(cluster, "alice", state="released"))["changed"]
+    refused = await lock_task(cluster, "alice", state="renewed", fails=True)
+    assert refused["error"]["reason"] == "maintenance_lock_lost"
+
+
+def test_quorum_of_older_daemons_is_checked_without_a_lock(api: ApiServer) -> None:
+    old = SmallCluster(api, *NAMES)
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
+    assert result_of("maintenance_lock", **task)["lock"] is None
+    old.unreachable.add("node3")
+    assert "bring back node3" in result_of("maintenance_lock", fails=True, **task)["msg"]
+
+
+def test_owner_gets_time_to_renew_after_its_host_is_back() -> None:
+    rival = _maintenance_lock.Rival()
+    rival.note_lock({"ttl_seconds": 60, "renewed_age_ms": 0}, now=0)
+    rival.note_refusal(_maintenance_lock.EXPIRED, now=10)
+    rival.note_refusal(_maintenance_lock.LOCKED, now=20)
+    rival.note_refusal(_maintenance_lock.EXPIRED, now=500)
+    assert not rival.is_gone(now=529)
+    assert rival.is_gone(now=530)
+
+
+@pytest.mark.long
+async def test_repair_needs_no_lock_without_a_quorum(cluster: Cluster) -> None:
+    await cluster.stop_host("node2")
+    await cluster.stop_host("node3")
+    await lock_task(cluster, "alice", skip_if=["no_daemon"], timeout=2, fails=True)
+    assert (await lock_task(cluster, "alice", skip_if=["no_quorum"], timeout=2))["lock"] is None
+
+
+@pytest.mark.long
+async def test_long_custom_task_keeps_the_lock(cluster: Cluster, hosts: Hosts) -> None:
+    cluster.may_boot.set()
+    async with (
+        asyncio.TaskGroup() as group,
+        run_in_custom_task(hosts, blixard_lock_ttl=6) as finish,
+    ):
+        first = owner_of(cluster)
+        code, output = await asyncio.to_thread(hosts.run, "--limit=node2", blixard_lock_timeout=15)
+        assert code != 0
+        assert f"{first} holds the maintenance lock for node2" in output
+        assert hosts.reboots == []
+        waiting = group.create_task(
+            lock_task(cluster, "bob", lock_timeout=TIMEOUT_S, wait_timeout=60)
+        )
+        code, output = await finish()
+    assert (code, hosts.reboots) == (0, ["node2"]), output
+    assert (await waiting)["waited"]
+
+
+@pytest.mark.long
+async def test_no_reboot_after_another_host_has_died(cluster: Cluster, hosts: Hosts) -> None:
+    async with run_in_custom_task(hosts, blixard_health_timeout=3) as finish:
+        await cluster.stop_host("node3")
+        code, output = await finish()
+    assert code != 0
+    assert "would lose its quorum without node2" in output
+    assert (hosts.reboots, owner_of(cluster)) == ([], "")
+    async with AsyncClient(cluster.endpoints["node1"]) as client:
+        remedies = {found.kind: found.remedy for found in (await client.problems()).problems}
+    assert "run the playbook again" in remedies["node_cordoned"]
+
+
+@pytest.mark.long
+async def test_run_that_has_lost_its_lock_stops(cluster: Cluster, hosts: Hosts) -> None:
+    async with run_in_custom_task(hosts) as finish:
+        await lock_task(cluster, owner_of(cluster), state="released")
+        code, output = await finish()
+    assert code != 0
+    assert "the maintenance lock was released" in output
+    assert hosts.reboots == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", [MemberRole.AGENT], indirect=True)
+async def test_only_voter_reboots_with_consent(cluster: Cluster, hosts: Hosts) -> None:
+    cluster.may_boot.set()
+    hosts.need_reboot(["node1"])
+    code, output = await asyncio.to_thread(hosts.run, "--limit=node1")
+    assert code != 0
+    assert (hosts.reboots, owner_of(cluster)) == ([], ""), output
+    code, output = await asyncio.to_thread(
+        hosts.run, "--limit=node1", blixard_without_majority=True
+    )
+    assert (code, hosts.reboots, owner_of(cluster)) == (0, ["node1"], ""), output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_controller_asks_again_before_its_own_reboot(
+    cluster: Cluster, hosts: Hosts, has_quorum: bool
+) -> None:
+    delay, log = hosts.root / "delay", hosts.root / "log"
+    os.mkfifo(delay)
+    log.touch()
+    for name, script in (
+        ("sleep", f'[ "$1" != 60 ] || cat {delay}'),
+        ("logger", f'echo "$@" >{log}'),
+    ):
+        (hosts.root / name).write_text(f"#!/bin/sh\n{script}\n")
+        (hosts.root / name).chmod(0o755)
+    hosts.need_reboot(["node2"])
+    code, output = await asyncio.to_thread(
+        hosts.run,
+        "--limit=node2",
+        blixard_steering_host="node2",
+        blixard_reboot_command=f"echo rebooted >{log}",
+        blixard_host_environment={
+            "PATH": f"{hosts.root}:{PROGRAMS}:/usr/bin:/bin",
+            "BLIXARD_ENDPOINT": cluster.endpoints["node2"],
+        },
+    )
+    assert code == 0, output
+    if not has_quorum:
+        await cluster.stop_host("node3")
+    await asyncio.to_thread(delay.write_text, "")
+    await asyncio.to_thread(wait_until, log.read_text, "the host has decided", TIMEOUT_S)
+    assert ("rebooted" if has_quorum else "would lose its quorum") in log.read_text()
+    assert owner_of(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("role", "file"), [("node", "restart_order"), ("relay", "restart"), ("etcd", "restart")]
+)
+async def test_restart_needs_the_lock(
+    cluster: Cluster, play: Play, tmp_path: Path, role: str, file: str
+) -> None:
+    for name, script in (("systemctl", SYSTEMCTL), ("etcd-tool", "#!/bin/sh\nsystemctl restart\n")):
+        (tmp_path / name).write_text(script)
+        (tmp_path / name).chmod(0o755)
+    variables = {
+        "ansible_python_interpreter": sys.executable,
+        "blixard_outdated": ["node2"],
+        "blixard_runs_guard": False,
+        "blixard_etcd_tool": "etcd-tool",
+        "blixard_etcd_client_url": "",
+    }
+    task = {
+        "ansible.builtin.import_role": {"name": f"blixard.core.{role}", "tasks_from": file},
+        "environment": {
+            "PATH": f"{tmp_path}:{PROGRAMS}:/usr/bin:/bin",
+            "BLIXARD_ENDPOINT": cluster.endpoints["node2"],
+        },
+    }
+
+    def run() -> subprocess.CompletedProcess[str]:
+        return play([task], "-i", "node2,", "-c", "local", "-e", json.dumps(variables))
+
+    await lock_task(cluster, "alice")
+    result = await asyncio.to_thread(run)
+    assert "alice holds the maintenance lock" in result.stdout + result.stderr
+    assert not (tmp_path / "restarts").exists()
+    await lock_task(cluster, "alice", state="released")
+    result = await asyncio.to_thread(run)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert (tmp_path / "restarts").exists()
+    assert not owner_of(cluster)
