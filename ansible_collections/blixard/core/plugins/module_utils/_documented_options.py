@@ -262,6 +262,17 @@ MODULES = {
         'node': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'required': True, 'choices': ['absent', 'cancelled']},
     },
+    'blixard_maintenance_lock': {
+        'state': {'type': 'str', 'default': 'acquired', 'choices': ['acquired', 'renewed', 'released']},
+        'owner': {'type': 'str'},
+        'nodes': {'type': 'list', 'elements': 'str'},
+        'reason': {'type': 'str'},
+        'ttl': {'type': 'int'},
+        'quorum': {'type': 'str', 'default': 'keep', 'choices': ['keep', 'keep_if_possible', 'ignore']},
+        'skip_if': {'type': 'list', 'elements': 'str', 'default': [], 'choices': ['no_daemon', 'no_quorum']},
+        'lock_timeout': {'type': 'float', 'default': 0.0},
+        'wait_timeout': {'type': 'float', 'default': 0.0},
+    },
     'blixard_member': {
         'name': {'type': 'str', 'required': True},
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent']},
