@@ -47,6 +47,14 @@ def test_unit_is_well_formed(tmp_path: Path, program: str) -> None:
     assert [line for line in output.splitlines() if unit.name in line] == []
 
 
+@needs("systemd-analyze")
+def test_host_services_target_is_well_formed_and_started_by_the_daemon() -> None:
+    """tests/system/lab/test_shutdown_order.py shows the effect on a host that shuts down."""
+    target = UNIT.with_name("blixard-host-services.target")
+    assert target.name not in run("systemd-analyze", "verify", "--man=no", target)
+    assert f"--job-mode=ignore-dependencies start {target.name}\n" in UNIT.read_text()
+
+
 def test_guard_imports_no_third_party_package() -> None:
     """The guard must start quickly, and whatever has happened to the daemon's dependencies."""
     program = f"import sys; sys.path[:0] = [{str(PACKAGING.parent)!r}]; import {GUARD}; print('ok')"

@@ -199,6 +199,7 @@ fill_code() {
         install --no-deps --no-index --no-build-isolation --root /mnt /srv
     ln -s /opt/blixard/bin/blixard{,d,-guard} "$1/usr/bin/"
     install -m 644 packaging/systemd/{blixardd,blixard-guard}.service "$1/etc/systemd/system/"
+    cp -r packaging/systemd/{blixard-host-services.target,wg-quick@.service.d} "$1/etc/systemd/system/"
     install -D packaging/libvirt/hooks/qemu.d/blixard "$1/etc/libvirt/hooks/qemu.d/blixard"
     # Set up native TLS for live migration, as docs/getting-started/install.md does.
     base=$(layer base "$2")

@@ -33,6 +33,10 @@
     label: "{{ item.value }}"
   when: not blixard_deb
 
+- name: Order the shutdown of the host's services
+  ansible.builtin.include_tasks: host_services.yml
+  when: not blixard_deb
+
 - name: Configure write access to the backup stores
   ansible.builtin.include_tasks: backups.yml
 
