@@ -78,7 +78,7 @@ def with_guest_warnings_on_last_item(
 
 async def _refuse_new_butane(ctx: CallContext, request: Any) -> None:
     """Refuse Butane, unless the VM already has this text: its playbook must keep working."""
-    spec, mask = request.spec, getattr(request, "update_mask", ())
+    spec, mask = getattr(request, "spec", VmSpec()), getattr(request, "update_mask", ())
     if not spec.user_data or (mask and "user_data" not in mask):
         return
     state = ctx.node_ctx.state
