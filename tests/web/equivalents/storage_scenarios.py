@@ -240,7 +240,8 @@ def lost_firmware(cluster: WebCluster, directory: Path) -> Rounds:
         client.start_vm(name)
         wait_until(lambda: client.vm(name).status.state.value == "failed", "the start has failed")
 
-    client.init_vm_backup_store("nas")
+    for store in ("nas", "usb"):  # The cluster chooses only if it can read all stores.
+        client.init_vm_backup_store(store)
     lose_tpm("sealed")
     lose_tpm("blank")
     stopped = {"state": "stopped"}

@@ -30,10 +30,12 @@ export function RecreateFirmwareDialog({ vm: { name }, onClose }) {
 /** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
 export function RestoreFirmwareDialog({ vm: { name }, onClose }) {
   const [backup, setBackup] = useState("");
+  const [store, setStore] = useState("");
   return html`<${ChangeDialog} kind="backup.restore-firmware" title=${`Restore the firmware state of ${name}`} confirm="Restore" dryRun
-    method="VmService/RestoreVmDisk" request=${{ name, backup, firmware_state: true }}
+    method="VmService/RestoreVmDisk" request=${{ name, backup, store, firmware_state: true }}
     summary="Only the lost TPM state or UEFI variables are replaced. The disks are not changed."
     success=${`Restored the firmware state of ${name}`} onClose=${onClose}>
     <${TextField} label="Backup ID" name="backup" placeholder="The newest good backup" value=${backup} onChange=${setBackup} />
+    <${TextField} label="Backup store" name="store" placeholder="Automatic" value=${store} onChange=${setStore} />
   <//>`;
 }
