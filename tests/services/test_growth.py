@@ -133,7 +133,7 @@ def with_volumes_and_device_classes(state: ClusterState) -> ClusterState:
         spec = replace(vm.spec, disks=(DiskSpec(volume=volume.name),))
         state = vm_table.put(state, replace(vm, spec=spec))
     classes = HashTrieMap({"gpu": DeviceClassRecord(spec=DeviceClassSpec(name="gpu"))})
-    overcommit = PlacementRules(memory_per_mille=1100)
+    overcommit = PlacementRules(memory_per_mille=1001)
     return replace(state, device_classes=classes, placement_rules=overcommit)
 
 

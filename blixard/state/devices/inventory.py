@@ -83,9 +83,11 @@ def has_same_serial(first: DeviceGroup, second: DeviceGroup) -> bool:
 
 def device_users(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the VMs of all tenants that have devices and are on a node or on their way to it."""
-    uuids = {*state.device_users_by_node.get(node, ()), *state.loads.get(node, ZERO_LOAD).incoming}
-    users = (vm for vm in map(state.vms.get, uuids) if vm is not None and vm.has_devices)
-    return sorted(users, key=lambda vm: vm.uuid)
+    uuids = set(state.device_users_by_node.get(node, ()))
+    if incoming := state.loads.get(node, ZERO_LOAD).incoming:
+        for others in state.device_users_by_node.values():
+            uuids.update(uuid for uuid in others if uuid in incoming)
+    return [state.vms[uuid] for uuid in sorted(uuids)]
 
 
 def held_groups(state: ClusterState, node: str) -> Iterator[tuple[VmRecord, DeviceGroup]]:
