@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from typing import Any
+
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -23,6 +26,7 @@ from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.reconcile.vm.domain import guest_layout
+from blixard.reconcile.vm.machine_layout import report_layout
 from blixard.scheduler.vm.machine_layout import usable_layout
 from tests.backups.test_drills import start_endless_drill
 from tests.services.cluster.test_platform import raise_platform, set_vm_platform
@@ -63,6 +67,15 @@ async def test_an_existing_domain_is_learned_without_a_new_definition(
     await node.apply(description="wakes the worker")
     await node.until(lambda: node.vm("web1").layout == layout_for(before))
     assert node.vm("web1").config_revision == before.config_revision
+
+
+async def test_nothing_is_reported_until_all_nodes_are_upgraded(node: InProcessNode) -> None:
+    vm, older = node.vm("web1"), replace(node.state, level=LAYOUT_LEVEL - 1)
+    observed = await node.backend.observe(vm.uuid)
+    assert observed is not None
+    ports: Any = SimpleNamespace(state=lambda: older, propose=node.propose)
+    await report_layout(ports, vm, replace(observed, layout=layout_for(vm)))
+    assert node.vm("web1").layout is UNSET
 
 
 async def test_copies_keep_the_layout_and_the_baseline(node: InProcessNode) -> None:
