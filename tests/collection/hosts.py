@@ -77,6 +77,7 @@ class Hosts:
             "ansible_connection": "elsewhere",
             "ansible_python_interpreter": "{{ ansible_playbook_python }}",
             "ansible_become": False,
+            "blixard_lock_ttl": 12,  # shortens the wait after a killed run
             "blixard_upgrade": "never",
             "blixard_reboot_check_tasks": str(root / "check.yml"),
             "blixard_reboot_command": f"{reboot or root / 'reboot'} {{{{ here }}}}",

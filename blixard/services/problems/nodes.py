@@ -183,7 +183,7 @@ def cordoned(facts: Facts) -> Iterator[Problem]:
         if phase is NodeState.DRAINING:
             remedy = f"wait for the drain: see 'blixard operation show {cordon.operation}'"
         elif cordon.reason == ROLLING_DRAIN_REASON:
-            # An uncordon would make the next run skip the host's checks and the return of its VMs.
+            # An uncordon would admit VMs to a host that has not passed its checks.
             remedy = (
                 "wait for the playbook blixard.core.rolling_migration. If the playbook has ended, "
                 "repair the host if necessary, and run the playbook again"

@@ -18,6 +18,12 @@
       ansible.builtin.include_tasks: baseline.yml
       when: not blixard_has_baseline
 
+    - name: Ask the cluster before the upgrade
+      ansible.builtin.include_tasks: before_disruption.yml
+      vars:
+        blixard_step: upgrade
+      when: blixard_upgrade == 'running' and blixard_to_upgrade
+
     - name: Upgrade packages while guests are running
       ansible.builtin.include_tasks: upgrade.yml
       when: blixard_upgrade == 'running' and blixard_to_upgrade

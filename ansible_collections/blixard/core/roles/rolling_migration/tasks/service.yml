@@ -10,7 +10,6 @@
   ansible.builtin.include_tasks: before_disruption.yml
   vars:
     blixard_step: drain
-  when: blixard_before_tasks | length > 0 or blixard_upgrade == 'running' and blixard_to_upgrade
 
 - name: Drain the node
   blixard.core.blixard_node:
