@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from msgspec import UNSET
 
+from blixard.aiokit.pacing import compute
 from blixard.config.time_zones import zone_or_utc
 from blixard.consensus.raft.membership import RaftStatus
 from blixard.images.store import ImageStore
@@ -127,7 +128,7 @@ async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -
     )
     # Use a thread, because `host_losses` simulates the failure of each host, which involves all
     # VMs.
-    metrics.ha.set_losses(await asyncio.to_thread(host_losses, state, now_ms))
+    metrics.ha.set_losses(await compute(host_losses, state, now_ms))
 
 
 def update_balancing_gauges(
@@ -201,10 +202,8 @@ async def update_schedule_gauges(metrics: Metrics, state: ClusterState, now_ms: 
         return sum(not status.scheduled for status in statuses if status)
 
     # Count in a thread, because each schedule may scan all VMs.
-    metrics.schedules.unscheduled_vms.set(await asyncio.to_thread(count_unscheduled))
-    metrics.schedules.set(
-        await asyncio.to_thread(collect_statuses) if state.schedules else {}, now_ms
-    )
+    metrics.schedules.unscheduled_vms.set(await compute(count_unscheduled))
+    metrics.schedules.set(await compute(collect_statuses) if state.schedules else {}, now_ms)
 
 
 def _final_node(operation: OperationRecord) -> str:

@@ -25,7 +25,7 @@ UNRELATED_FIELDS = (
     "clock_ms", "age_ms", "results", "result_order", "evicted_ms", "forgotten_age_ms", "tokens",
     "launches", "boot_traces", "rooms", "runs", "offsite_copies", "backup_operations", "drills",
     "notifications", "security_groups", "schedules", "policies", "quotas", "enrolments",
-    "balancing",
+    "balancing", "maintenance_lock",
 )  # fmt: skip
 """Fields that affect no target. A failover needs no further disk space."""
 _DERIVED_FROM_VMS = (

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
+from blixard.aiokit.pacing import compute
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.ha import EndFailoverWait, SetHaArmed
@@ -57,9 +57,9 @@ async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
     """Return where each VM would start if a host failed now."""
     state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
     if not request.without:
-        losses = await asyncio.to_thread(views.host_losses, state, now_ms)
+        losses = await compute(views.host_losses, state, now_ms)
     elif request.without in state.nodes or request.without in state.members:
-        losses = (await asyncio.to_thread(views.host_loss, state, request.without, now_ms),)
+        losses = (await compute(views.host_loss, state, request.without, now_ms),)
     else:
         raise BlixardError(
             Code.NOT_FOUND,
@@ -71,7 +71,7 @@ async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
 
 async def _status(ctx: CallContext, state: ClusterState, *, changed: bool) -> r.HaStatusReply:
     # Simulate whole hosts, because the VMs of one host compete for capacity.
-    losses = await asyncio.to_thread(views.host_losses, state, ctx.node_ctx.now_ms())
+    losses = await compute(views.host_losses, state, ctx.node_ctx.now_ms())
     visible = ctx.node_ctx.state
     vms = (vm for loss in losses for vm in loss.vms if visible.vm(vm.name))
     return r.HaStatusReply(

@@ -41,6 +41,8 @@ _FIELDS: dict[str, dict[str, Any]] = {
     "SetDeviceClass": {"spec": {"name": "gpu", "ids": ["10de:1eb8"]}},
     "ApplyVolume": {"name": "data", "size_mib": 1024, "pool": POOL},
     "SetMemberRole": {"name": "n3", "role": "learner"},
+    "AcquireMaintenanceLock": {"owner": "alice"},
+    "ReleaseMaintenanceLock": {"owner": "alice"},
     "SetHaArmed": {"disarm": True},
     "DrainNode": {"name": "n2"},
     "ReturnVms": {"name": "n3"},
