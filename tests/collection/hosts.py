@@ -86,6 +86,7 @@ class Hosts:
             "blixard_migrate_outdated": False,  # the hosts share this machine's QEMU processes
             "blixard_baseline_directory": "{{ here }}",
             "blixard_doctor_command": [],
+            "blixard_wait_for_ceph": False,  # the hosts share this machine's units
             "blixard_guests_command": ["cat", "{{ here }}/guests"],
         }
         group = {"blixard": {"hosts": inventory, "vars": shared}}

@@ -40,6 +40,26 @@ argument_specs:
         type: int
         default: 60
         version_added: 0.18.0
+      blixard_wait_for_ceph:
+        description: Whether a host with Ceph daemons waits until Ceph allows them to stop.
+        type: bool
+        default: true
+        version_added: 0.18.0
+      blixard_ceph_timeout:
+        description: Seconds to wait for Ceph before each disruptive step.
+        type: int
+        default: 3600
+        version_added: 0.18.0
+      blixard_ceph_admin_host:
+        description: The inventory host that has Ceph's admin key. If empty, each host asks Ceph itself.
+        type: str
+        default: ""
+        version_added: 0.18.0
+      blixard_ceph_command:
+        description: The command for Ceph's CLI. If empty, C(ceph) or else C(cephadm shell -- ceph).
+        type: str
+        default: ""
+        version_added: 0.18.0
       blixard_upgrade:
         description:
           - When to upgrade the host's packages.

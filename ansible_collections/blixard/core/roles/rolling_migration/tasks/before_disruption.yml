@@ -2,6 +2,10 @@
 # Runs just before each step that can take the host down, because the previous step may have taken
 # hours. blixard_step is start, drain, upgrade, tasks or reboot. The lock comes last, so that no
 # other wait can outdate the cluster's answer.
+- name: Ask Ceph
+  ansible.builtin.include_tasks: ceph.yml
+  when: blixard_step != 'drain' and blixard_checks_ceph
+
 - name: Wait until etcd has quorum without this host
   ansible.builtin.command:
     argv: "{{ blixard_etcd_spare_command }}"

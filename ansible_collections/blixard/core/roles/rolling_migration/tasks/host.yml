@@ -9,6 +9,14 @@
         wait_timeout: "{{ blixard_health_timeout }}"
       environment: "{{ blixard_host_environment }}"
 
+    - name: List the host's Ceph daemons  # noqa: command-instead-of-module
+      ansible.builtin.command:
+        argv: [systemctl, list-units, --plain, --no-legend, --full, "--state=active,activating", "ceph*@*.service"]
+      register: blixard_ceph_units
+      changed_when: false
+      failed_when: false # a host without systemd has no such units
+      when: blixard_wait_for_ceph | bool
+
     - name: Ask the cluster before the host's turn
       ansible.builtin.include_tasks: before_disruption.yml
       vars:

@@ -17,6 +17,9 @@
       - |
         check() { answer=$("$@" 2>&1) || { logger -t blixard "reboot cancelled: $answer"; exit 1; }; }
         sleep {{ blixard_last_words_seconds }}
+        {% if blixard_checks_ceph and (blixard_ceph_admin_host or inventory_hostname) == inventory_hostname %}
+        check {{ (blixard_ceph_script + ['0'] + blixard_ceph_arguments) | map('quote') | join(' ') }}
+        {% endif %}
         {% if blixard_checks_etcd %}
         check {{ blixard_etcd_spare_command | map('string') | map('quote') | join(' ') }}
         {% endif %}

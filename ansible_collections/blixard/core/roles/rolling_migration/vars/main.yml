@@ -183,6 +183,14 @@ blixard_etcd_spare_command:
   - "{{ blixard_etcd_of_turn | length }}"
   - "{{ blixard_health_timeout }}"
 
+# The Ceph daemons of the current batch. The unit of osd.3 is ceph-osd@3, or ceph-FSID@osd.3 with cephadm.
+blixard_ceph_daemons: >-
+  {{ blixard_turn | map('extract', hostvars) | map(attribute='blixard_ceph_units.stdout', default='') | join(' ')
+     | regex_findall('ceph-(?:[0-9a-f-]{36}@)?(mon|mds|osd)[@.]([^ ]+)[.]service') | map('join', '.') | unique | list }}
+blixard_checks_ceph: "{{ blixard_wait_for_ceph | bool and blixard_ceph_daemons | length > 0 }}"
+blixard_ceph_script: [sh, -c, "{{ lookup('ansible.builtin.file', 'ceph_may_stop.sh') }}", ceph_may_stop.sh]
+blixard_ceph_arguments: "{{ [blixard_ceph_command] + blixard_ceph_daemons }}"
+
 # Ansible also returns `rebooted` after it has given up waiting for the host.
 blixard_stays_down: "{{ blixard_rebooted.rebooted | default(false) and blixard_rebooted.failed | default(false) }}"
 
