@@ -92,6 +92,8 @@ def _doctor_components(findings):
     for finding in findings:
         if finding["check"] in DOCTOR_CHECKS and finding["level"] in prefixes:
             components[prefixes[finding["level"]] + finding["check"]] = "{message}: {remedy}".format(**finding)
+    for check in (check for check in DOCTOR_CHECKS if components["doctor/" + check]):
+        del components["doctor-warning/" + check]  # a later warning would be an improvement
     return dict(components, doctor="")
 
 

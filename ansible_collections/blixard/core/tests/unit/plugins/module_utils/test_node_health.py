@@ -82,6 +82,12 @@ def test_other_changes_do_not_count_against_the_host(change):
     assert not ids(health(), health(**change))
 
 
+def test_a_finding_of_doctor_counts_only_if_its_level_rises():
+    assert ids(health(), health("warn")) == ["doctor-warning/qemu"]
+    assert ids(health("warn"), health("fail")) == ["doctor/qemu"]
+    assert not ids(health("fail"), health("warn"))
+
+
 def test_protection_is_compared_by_vm_or_else_by_number():
     kind = "replication_lagging"
 
