@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.foreign_vms import seed
+from blixard.foreign_vms import interface_names, seed
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
 from blixard.foreign_vms.vlans import creation_hint
 from blixard.model import hardware
@@ -175,7 +175,9 @@ def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[N
     )
 
 
-def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:
+def differences(
+    machine: Machine, spec: VmSpec, state: BootState, level: int = FEATURE_LEVEL
+) -> tuple[str, ...]:
     """Return a sentence for each difference that the guest will see in a VM with this spec.
 
     :param state: the firmware variables and TPM state that were imported.
@@ -186,6 +188,7 @@ def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, 
         *seed.differences(machine, spec),
         *_disk_differences(machine, spec),
         *_nic_differences(machine, spec),
+        *interface_names.differences(machine, spec, level),
         *_setting_differences(machine, spec),
         *machine.differences,
     )
@@ -322,7 +325,10 @@ def _nic_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
                 f"{foreign_nic.model}"
             )
         if not nic.mac or nic.mac != _mac(foreign_nic):
-            yield f"interface {position} has a new MAC address"
+            yield (
+                f"interface {position} has a new MAC address, so the guest's settings for the old "
+                "address do not apply"
+            )
 
 
 def _setting_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:

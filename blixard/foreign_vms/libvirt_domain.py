@@ -37,6 +37,7 @@ _OS_IDENTIFIERS = (
     ("microsoft.com/win/10", GuestOs.WINDOWS_10),
     ("microsoft.com/win/2k", GuestOs.WINDOWS_SERVER),
 )
+_PCI_BUSES_MAX = 256
 _LAST_BOOT_ORDER = 9999
 """The boot order for a disk that specifies none. Such a disk sorts last."""
 
@@ -102,7 +103,7 @@ def read(root: Element) -> Machine:
         clock=_clock(root),
         screen=root.find("devices/graphics") is not None,
         disks=tuple(_read_disk(root, disk, listed.index(disk)) for disk in disks),
-        cards=tuple(map(_read_nic, interfaces)),
+        cards=tuple(_read_nic(nic, _interface_name(root, nic)) for nic in interfaces),
         variables=_nvram_file(root) if uefi else None,
         tpm_state=MachineFile("tpm", TPM_STATE, "raw") if has_emulated_tpm else None,
         differences=limit_differences(differences(root, disks, interfaces)),
@@ -221,7 +222,41 @@ def _read_disk(root: Element, disk: Element, position: int) -> MachineFile:
     )
 
 
-def _read_nic(interface: Element) -> ForeignNic:
+def _interface_name(root: Element, interface: Element) -> str:
+    """Return Linux's name for a NIC, or '' if its place is unknown or unusual."""
+    if index := attribute(interface, "acpi", "index"):
+        return f"eno{sanitize(index)}"
+    if not (address := _pci_address(interface)):
+        return ""
+    domain, bus, slot, function = address
+    if domain or function:
+        return ""
+    if "q35" not in attribute(root, "os/type", "machine"):
+        return "" if bus else f"ens{slot}"
+    if not bus:
+        return f"enp0s{slot}"
+    controllers = root.findall("devices/controller[@type='pci']")[:_PCI_BUSES_MAX]
+    models = {controller.get("index"): controller.get("model", "") for controller in controllers}
+    if slot:
+        bridges = [index for index, model in models.items() if model.endswith("pci-bridge")]
+        return f"ens{slot}" if bridges == [str(bus)] else ""
+    return f"enp{_guest_bus_number(controllers, bus)}s0"
+
+
+def _guest_bus_number(controllers: list[Element], index: int) -> int:
+    """Return the number that the firmware, which counts depth first, gives a controller's bus."""
+    addresses = {element.get("index", ""): _pci_address(element) for element in controllers}
+    children: dict[str, list[str]] = {}
+    for child in sorted(filter(addresses.get, addresses), key=addresses.__getitem__, reverse=True):
+        children.setdefault(str(addresses[child][1]), []).append(child)
+    order, pending = [], ["0"]
+    while pending:
+        order.append(pending.pop())
+        pending += children.pop(order[-1], ())
+    return order.index(str(index)) if str(index) in order else index
+
+
+def _read_nic(interface: Element, guest_name: str) -> ForeignNic:
     kind = interface.get("type", "")
     source = attribute(interface, "source", kind) or attribute(interface, "source", "dev")
     model = attribute(interface, "model", "type", "rtl8139")
@@ -238,6 +273,7 @@ def _read_nic(interface: Element) -> ForeignNic:
         network=", ".join(map(sanitize, network)),
         connected=attribute(interface, "link", "state") != "down",
         bridge=sanitize(source) if kind == "bridge" else "",
+        guest_name=guest_name,
         vlan=sanitize(native),
         trunk=",".join(vlan for vlan in vlans if vlan != native),
     )

@@ -62,7 +62,8 @@ class ForeignNic(Value, frozen=True):
     messages, and is '' for QEMU's user-mode networking.
 
     `vlan` and `trunk` are as in `blixard.model.network.NetworkSpec`, but are not validated.
-    `bridge` is the bridge on the old host, if the description names one.
+    `bridge` is the bridge on the old host, if the description names one. `guest_name` is the
+    interface's name in a Linux guest, or '' if unknown.
     """
 
     mac: str = ""
@@ -72,6 +73,7 @@ class ForeignNic(Value, frozen=True):
     bridge: str = ""
     vlan: str = ""
     trunk: str = ""
+    guest_name: str = ""
 
 
 class Machine(Value, frozen=True):
@@ -208,7 +210,4 @@ def disc_not_imported(name: str) -> str:
 
 
 TPM_VERSION_DIFFERENCE = "the TPM has version 2.0 instead of 1.2"
-CHIPSET_DIFFERENCE = (
-    "the chipset is Q35 instead of i440FX: device addresses change, so Linux may rename its "
-    "network interfaces"
-)
+CHIPSET_DIFFERENCE = "the chipset is Q35 instead of i440FX, so device addresses change"

@@ -256,9 +256,11 @@ def _read_nic(item: Element) -> ForeignNic:
         text_at(item, "AutomaticAllocation"),
         attribute(item, "Config[@key='connectable.startConnected']", "value"),
     )
+    slot = attribute(item, "Config[@key='slotInfo.pciSlotNumber']", "value")
     return ForeignNic(
         mac=text_at(item, "Address"),
         model="virtio" if model.startswith("virtio") else sanitize(model),
         network=sanitize(f"network {text_at(item, 'Connection')}"),
         connected=not any(value.lower() in {"false", "0"} for value in at_power_on),
+        guest_name=f"ens{sanitize(slot)}" if slot.isdecimal() else "",
     )

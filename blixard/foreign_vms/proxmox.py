@@ -34,6 +34,7 @@ _DRIVE = re.compile(r"(ide|sata|scsi|virtio)([0-9]{1,2})")
 _NIC = re.compile(r"net([0-9]{1,2})")
 _MAC = re.compile(r"[0-9a-f]{2}([:-][0-9a-f]{2}){5}", re.IGNORECASE)
 _SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)([KMGT]?)")
+_FIRST_NIC_SLOT, _NICS_ON_FIRST_BUS = 18, 6
 _BOOT_ORDER = ("ide", "scsi", "virtio", "sata")
 """The bus order in which Proxmox looks for a boot disk by default."""
 _TRUE_VALUES = {"1", "yes", "on", "true"}
@@ -128,7 +129,7 @@ def read(text: str) -> Machine:
         clock=GuestClock.LOCAL if local else GuestClock.UTC,
         screen=not screen.startswith(("none", "serial")),
         disks=tuple(_read_file(settings, key, position) for position, key in enumerate(disks)),
-        cards=tuple(_read_nic(settings[key]) for key in nic_keys),
+        cards=tuple(_read_nic(settings[key], _interface_name(settings, key)) for key in nic_keys),
         variables=_read_file(settings, "efidisk0") if uefi and "efidisk0" in settings else None,
         tpm_state=_read_file(settings, "tpmstate0") if _has_tpm_2(settings) else None,
         differences=limit_differences(_differences(settings, sections)),
@@ -267,7 +268,15 @@ def _nic_keys(settings: Settings) -> list[str]:
     return sorted(filter(_NIC.fullmatch, settings), key=lambda key: int(key[3:]))
 
 
-def _read_nic(value: str) -> ForeignNic:
+def _interface_name(settings: Settings, key: str) -> str:
+    """Return Linux's name for a NIC. The slots are those of qemu-server's PCI.pm."""
+    number, is_q35 = int(key[3:]), "q35" in settings.get("machine", "")
+    if number < _NICS_ON_FIRST_BUS:
+        return f"{'enp6s' if is_q35 else 'ens'}{_FIRST_NIC_SLOT + number}"
+    return f"enp7s{number - _NICS_ON_FIRST_BUS + 1}" if is_q35 else ""
+
+
+def _read_nic(value: str, guest_name: str) -> ForeignNic:
     options = _parse_options(value, "model")
     model, mac = options.get("model", ""), options.get("macaddr", "")
     for name, text in options.items():
@@ -287,17 +296,13 @@ def _read_nic(value: str) -> ForeignNic:
         bridge=sanitize(options.get("bridge", "")),
         vlan=sanitize(options.get("tag", "")),
         trunk=trunk,
+        guest_name=guest_name,
     )
 
 
 def _differences(settings: Settings, sections: list[str]) -> Iterator[str]:
     if "q35" not in settings.get("machine", ""):
         yield CHIPSET_DIFFERENCE
-    elif settings.get("ostype") == "l26" and _nic_keys(settings):
-        yield (
-            "the PCI addresses of the network interfaces change, so Linux renames them: enp1s0, "
-            "enp2s0"
-        )
     if _NIC.fullmatch(_boot_order(settings)[0]):
         yield not_imported("network boot")
     if "tpmstate0" in settings and not _has_tpm_2(settings):

@@ -21,6 +21,8 @@ from blixard.foreign_vms.text import attribute
 from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_not_imported
 from blixard.model.hardware import GuestClock
 
+_INTERFACE_NAMES = {"0": "enp0s3", "1": "enp0s8", "2": "enp0s9", "3": "enp0s10"}
+"""Linux's name for the adapter in each slot."""
 _ADAPTER = "Hardware/Network/Adapter"
 _ATTACHMENTS = ("BridgedInterface", "HostOnlyInterface", "InternalNetwork", "NATNetwork")
 _MACHINE = Vocabulary({
@@ -80,6 +82,7 @@ class VirtualBoxSettings:
                 nic,
                 mac=nic.mac or adapter.get("MACAddress", ""),
                 connected=nic.connected and adapter.get("cable") != "false",
+                guest_name=_INTERFACE_NAMES.get(adapter.get("slot", "0"), ""),
             )
             for nic, adapter in zip(nics, adapters, strict=False)
         ]

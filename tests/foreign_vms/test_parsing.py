@@ -221,11 +221,13 @@ def test_differences_are_listed() -> None:
     assert spec.nics == (NicSpec(), NicSpec(mac="52:54:00:00:00:0a"))
     tpm, variables, *others = conversion.differences(machine, spec, BootState())
     assert "new and empty" in tpm and "variables are reset" in variables
-    assert others == [
+    assert all(warning.startswith("Linux names interface") for warning in others[-2:])
+    assert others[:-2] == [
         "disk hda is on bus sata instead of ide",
         "disk sdb becomes volume disk2-old, which is writable",
         "interface 1 has the model e1000 instead of pcnet",
-        "interface 1 has a new MAC address",
+        "interface 1 has a new MAC address, so the guest's settings for the old address do not "
+        "apply",
         "interface 2 is on network user; it was on bridge br7",
     ]
     tpm, *rest = conversion.differences(machine, spec, BootState(VARIABLES, TPM_STATE))

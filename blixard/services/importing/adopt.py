@@ -92,7 +92,7 @@ def adopt_vm(
             spec_with_overrides(machine, domain_spec, request),
             [disk.volume for disk in domain_spec.disks],
         )
-        registration = VmRegistration(ctx, spec, request.power, volumes=volumes)
+        registration = VmRegistration(ctx, spec, request.power, volumes=volumes, machine=machine)
         vm: Vm | None = None
         async with import_tracker.track_import(), stage_extra_disks(node_ctx) as extra_disks:
             extra_disks.boot_state = await _read_boot_state(node_ctx, domain, machine, spec)
@@ -110,7 +110,9 @@ def adopt_vm(
                         else:
                             yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
         final_spec = vm.spec if vm and vm.node else spec
-        differences = conversion.differences(machine, final_spec, extra_disks.boot_state)
+        differences = conversion.differences(
+            machine, final_spec, extra_disks.boot_state, node_ctx.state.level
+        )
         yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle

@@ -72,7 +72,7 @@ async def import_foreign_vm(
     spec = replace(spec, nics=conversion.assign_networks(spec.nics, networks))
     spec = conversion.with_overrides(spec, import_overrides(request))
     registration = VmRegistration(
-        ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks]
+        ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks], machine=machine
     )
     registration.check(extra_disks, machine.disks[0].size_bytes)
     checksums = _ChecksumVerifier(machine, description)
@@ -86,7 +86,7 @@ async def import_foreign_vm(
         )
     spec = vm.spec if vm.node else spec
     differences = await in_thread(
-        partial(conversion.differences, machine, spec, extra_disks.boot_state)
+        partial(conversion.differences, machine, spec, extra_disks.boot_state, node_ctx.state.level)
     )
     return r.VmReply(vm=vm, warnings=(*files.warnings(), *checksums.warnings(), *differences))
 

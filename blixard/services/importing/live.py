@@ -7,7 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.foreign_vms import conversion, detect
+from blixard.foreign_vms import conversion, detect, interface_names
 from blixard.foreign_vms.machine import Machine, description_error, limit_differences, sanitize
 from blixard.images.blobs.errors import free_bytes, storage_errors
 from blixard.model import requests as r
@@ -40,7 +40,8 @@ async def import_live(ctx: CallContext, request: r.AdoptVmRequest) -> r.AdoptPro
     spec = spec_with_overrides(machine, spec_of_machine(ctx, machine, request.spec.name), request)
     spec = _with_root_size(spec, machine)
     volumes = [disk.volume for disk in spec.disks]
-    decide = VmRegistration(ctx, spec, request.power, volumes=volumes).decide_without_image
+    registration = VmRegistration(ctx, spec, request.power, volumes=volumes, machine=machine)
+    decide = registration.decide_without_image
     name = sanitize(f"VM {machine.name or request.domain} on {source_vm.host}")
     start = LiveCopyStart(
         ctx,
@@ -58,7 +59,9 @@ async def import_live(ctx: CallContext, request: r.AdoptVmRequest) -> r.AdoptPro
         await _check_readable(source, source_vm)
         vm = created_vm(node_ctx, await start.commit(decide, boot_state=boot_state), spec.name)
     # The source's autostart needs no warning, because the lock turns it off.
-    differences = conversion.differences(replace(machine, autostart=False), record.spec, boot_state)
+    differences = conversion.differences(
+        replace(machine, autostart=False), record.spec, boot_state, node_ctx.state.level
+    )
     return r.AdoptProgress(
         vm=vm, warnings=(*warnings, *_snapshot_warnings(source_vm), *differences)
     )
@@ -102,6 +105,7 @@ def _read_machine(source_vm: SourceVm) -> Machine:
         if not disk.label.isalnum() or sizes.get(disk.label, 0) <= 0:
             raise description_error(f"disk {disk.label} is missing or empty on the source host")
     disks = tuple(replace(disk, size_bytes=sizes[disk.label]) for disk in machine.disks)
+    machine = interface_names.with_reported_names(machine, source_vm.interface_names)
     return replace(machine, disks=disks, autostart=source_vm.autostart)
 
 

@@ -10,13 +10,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from blixard.foreign_vms import conversion
+from blixard.foreign_vms import conversion, interface_names
+from blixard.foreign_vms.machine import Machine
 from blixard.images.blobs.stored import StoredImage
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import ImageFormat
 from blixard.model.machine_layout import MachineLayout, with_new_macs
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Outcome
+from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Outcome, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, NicSpec, Power, Vm, VmSpec
 from blixard.model.volume import MIB
@@ -43,6 +44,7 @@ class VmRegistration:
         MAC addresses in that config are replaced with those of the new NICs.
     :param layout: where the guest expects its devices. It refers to the MAC addresses of
         `original_nics` if there are any, and otherwise to those of `spec`.
+    :param machine: the foreign VM whose interface names determine the layout instead.
     :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
@@ -55,7 +57,9 @@ class VmRegistration:
         volumes: Sequence[str] = (),
         original_nics: Sequence[NicSpec] = (),
         layout: MachineLayout | None = None,
+        machine: Machine | None = None,
     ) -> None:
+        self._machine = machine
         self._ctx, self._volumes, self._original_nics = ctx, volumes, original_nics
         given = given_fields(spec, ()) | {"nics"}
         validate.vm_spec(spec, given)
@@ -117,8 +121,15 @@ class VmRegistration:
         creation = plan_vm(state, self._desired).body
         assert isinstance(creation, c.CreateVm)
         return c.ImportVm(
-            image=EMPTY_BASE, vm=creation.vm, volumes=creation.volumes, platform=creation.platform
+            image=EMPTY_BASE,
+            vm=self._with_interface_names(state, creation.vm),
+            volumes=creation.volumes,
+            platform=creation.platform,
         )
+
+    def _with_interface_names(self, state: ClusterState, vm: VmRecord) -> VmRecord:
+        layout = self._machine and interface_names.layout_for(self._machine, vm.spec, state.level)
+        return replace(vm, layout=layout) if layout else vm
 
     def _check_names_free(self, state: ClusterState) -> None:
         name = self._desired.spec.name
@@ -158,7 +169,10 @@ class VmRegistration:
         if vm.layout:
             vm = replace(vm, layout=with_new_macs(vm.layout, self._original_nics, spec.nics))
         body = c.ImportVm(
-            image=image, vm=vm, volumes=create_command.volumes, platform=create_command.platform
+            image=image,
+            vm=self._with_interface_names(state, vm),
+            volumes=create_command.volumes,
+            platform=create_command.platform,
         )
         return extra_disks.with_uuids(body)
 

@@ -128,7 +128,7 @@ async def test_ova_is_imported_with_its_members_in_any_order(
     repacked = source / "by hand.ova"
     repacked.write_bytes(foreign_vms.ova(source, "shop data.vmdk", "shop-disk1.vmdk", "shop.ovf"))
     reply = await import_path(node, repacked, name="two")
-    assert "interface 1 has a new MAC address" in reply.warnings
+    assert "interface 1 has a new MAC address" in " ".join(reply.warnings)
     assert node.vm("two").image == node.vm("cafe-shop-prod").image
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from blixard.model.machine_layout import nic_key
 from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion, detect
@@ -48,6 +49,7 @@ def announces_first_boot(warnings: tuple[str, ...]) -> bool:
 async def test_only_a_clone_and_user_data_add_the_seed(empty: InProcessNode, config: Path) -> None:
     reply = await import_path(empty, config, power=Power.RUNNING)
     assert not announces_first_boot(reply.warnings)
+    assert (layout := empty.vm("db").layout) and layout.addresses[nic_key(MAC)] == "02:12.0"
     assert not await sees_seed(empty)
     changed = await empty.apply("db", vcpus=2, state=DesiredState.RESTARTED)
     assert not announces_first_boot(changed.warnings)
