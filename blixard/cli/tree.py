@@ -228,7 +228,7 @@ _BMC = _group(
 )
 _LOCK = _group(
     "lock",
-    """Manage the lock that lets one owner at a time take hosts down.
+    """Manage the lock that permits taking hosts down.
 
     See docs/operations/maintenance-lock.md.
     """,

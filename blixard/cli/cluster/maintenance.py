@@ -48,7 +48,7 @@ async def acquire(
         bool, typer.Option("--allow-quorum-loss", help="Do not check the quorum.")
     ] = False,
 ) -> None:
-    """Get permission to take hosts down.
+    """Acquire the lock that permits taking hosts down.
 
     The command fails if another owner holds the lock, or if the cluster would lose its quorum
     without the nodes. Repeat the command just before each disruptive step.
