@@ -176,7 +176,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
 
 _ABSENT_SCOPE = ("tenant", "tenants", "name")
 """The widening options that have an effect with the state absent."""
-_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "firmware_state", "old_disk")
+_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "old_disk")
 """The widening options that determine what a deletion destroys."""
 _REMEDY = "Set a value, or use omit if this is intended"
 
