@@ -184,9 +184,8 @@ class MigrationSource:
             await self._handle_abort()
 
     async def _require_firmware_state(self) -> None:
-        """Refuse to send lost files. A live migration sends their content from memory instead."""
-        if self._operation.way is not MigrationWay.LIVE:
-            await FirmwareFiles.of(self._ports.vms, self._vm).require("migrated")
+        """Refuse to send lost files. Even a live migration needs them, at its switchover."""
+        await FirmwareFiles.of(self._ports.vms, self._vm).require("migrated")
 
     async def _invalidate_earlier_commands(self) -> bool:
         """Record that this node is sending. Return False if the migration has changed meanwhile."""

@@ -89,10 +89,9 @@ def require_firmware(vm: VmRecord, missing: Sequence[FirmwarePart], action: str)
         return
     remedy = "see 'blixard status' for the remedy"
     if vm.state in {VmState.RUNNING, VmState.PAUSED}:
-        remedy = (
-            "a running guest still has the data in memory, and a live migration writes the file "
-            f"again. Otherwise, stop the VM and {remedy}"
-        )
+        remedy = f"stop the VM, and {remedy}"
+        if FirmwarePart.TPM in missing:
+            remedy += ". Do not force the stop: a clean shutdown can write the TPM state again"
     message = (
         f"VM {vm.name} cannot be {action}, because it has lost {describe_parts(missing)}: {remedy}"
     )

@@ -66,7 +66,7 @@ async def test_replica_keeps_its_state_and_gets_the_last_writes(pair: Pair) -> N
     files(pair).tpm_state.unlink()
     content.write(files(pair).disk, 0, b"written after the loss")
     expected = contents(pair)
-    assert "live migration" in await pair.run("vm backup create db", 1)
+    assert "clean shutdown" in await pair.run("vm backup create db", 1)
     await pair.run("vm stop db")
     await pair.until(lambda state: state.vm("db").firmware_state.lost)
     assert "overwrite the replica" in await pair.run(

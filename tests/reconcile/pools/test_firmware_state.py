@@ -37,12 +37,12 @@ async def test_copy_in_the_pool_survives_a_loss_and_replaces_the_file(hosts: Hos
     await until(lambda: path.read_bytes() == TPM_STATE, "the file is back")
 
 
-async def test_migration_with_a_restart_never_boots_a_blank_tpm(hosts: Hosts) -> None:
+async def test_guest_without_its_tpm_state_is_neither_sent_nor_restarted(hosts: Hosts) -> None:
     vm = await running_with_tpm(hosts)
     path = hosts["n1"].layout.vm(vm.uuid).tpm_state
 
-    async def expect_refusal(guest: DomainState) -> None:
-        operation = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=True))
+    async def expect_refusal(guest: DomainState, *, offline: bool = True) -> None:
+        operation = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=offline))
         assert operation.state is OperationState.FAILED
         assert "has lost the TPM state" in operation.message
         assert await hosts.domain_states(vm.uuid) == {"n1": guest}
@@ -52,6 +52,7 @@ async def test_migration_with_a_restart_never_boots_a_blank_tpm(hosts: Hosts) ->
         return False
 
     path.unlink()
+    await expect_refusal(DomainState.RUNNING, offline=False)
     await expect_refusal(DomainState.RUNNING)
     path.write_bytes(TPM_STATE)
     hosts["n1"].faults.ignores_power_button = lose_at_shutdown
