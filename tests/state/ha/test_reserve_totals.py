@@ -28,6 +28,7 @@ from blixard.state.indexes.node_load import is_on, loads_of_vm
 from blixard.state.pools.disks import problem_on
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
+from tests.support.clusters.ha_model import HaCluster
 from tests.support.clusters.large_site import POOL, site_state
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -140,3 +141,12 @@ def test_totals_give_the_results_of_a_scan(sites: int) -> None:
             assert pool_reservation.uncovered_node(state, before, after, except_vm=uuid) == expected
             is_covered[not expected] += 1
     assert min(is_covered[True], is_covered[False]) > sites
+
+
+def test_totals_leave_out_the_capacity_that_replicas_need() -> None:
+    cluster = HaCluster()
+    cluster.add_pool_vm(memory_mib=500)
+    cluster.add_vm("replicated", memory_mib=3000)
+    before = {"n1": Taken(0, 0), "n2": Taken(100, 4000), "n3": Taken(0, 0)}
+    after = before | {"n2": Taken(100, 3500)}
+    assert pool_reservation.uncovered_node(cluster.state, before, after, except_vm="") == "n1"
