@@ -51,8 +51,9 @@ async def test_each_call_that_takes_cloud_init_data_warns(node: InProcessNode) -
     replies.append(await node.call("VmService/CloneVm", clone))
     adopt = r.AdoptVmRequest(domain="old", spec=VmSpec(name="web4", **texts))
     replies.append([item async for item in node.stream("VmService/AdoptVm", adopt)][-1])
+    (seed_warning,) = (text for text in replies[-1].warnings if "new cloud-init seed" in text)
     for reply in replies:
-        first, second = reply.warnings
+        first, second = (text for text in reply.warnings if text != seed_warning)
         assert first.startswith("user_data, line 3: ")
         assert second.startswith("network_config, line 1: ")
 

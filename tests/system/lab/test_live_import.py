@@ -33,6 +33,7 @@ KEYS = "/root/.ssh/authorized_keys"
 DOMAIN = f"""
 <domain type='qemu'>
   <name>books</name><memory unit='MiB'>64</memory>
+  <uuid>7d3f0c52-1b6e-4a90-8c47-5e2a9b1d6f30</uuid>
   <os><type arch='x86_64' machine='q35'>hvm</type></os><features><acpi/></features>
   <devices>
     <disk type='file'><driver type='qcow2'/><source file='{ROOT_DISK}'/><target dev='vda'/></disk>
@@ -61,8 +62,10 @@ class Hosts:
         self.source.path("/srv/root.raw").write_bytes(boot_sector() + self.root[SECTOR_BYTES:])
         self.source.run("qemu-img", "convert", "-O", "qcow2", "/srv/root.raw", ROOT_DISK)
         self.source.path("/srv/books.xml").write_text(DOMAIN)
-        snapshot = "snapshot-create-as books s1 --diskspec vdb,snapshot=no"
-        self.virsh(f"define /srv/books.xml; {snapshot}; autostart books; start books")
+        # An internal snapshot cannot include the raw disk.
+        self.virsh("define /srv/books.xml; detach-disk books vdb --config")
+        self.virsh("snapshot-create-as books s1")
+        self.virsh("define /srv/books.xml; autostart books; start books")
         self.wait_for_source_guest()
 
     def wait_for_source_guest(self) -> None:
