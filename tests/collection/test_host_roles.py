@@ -31,7 +31,16 @@ def calls_without_environment(tasks: list[dict[str, Any]]) -> Iterator[str]:
 
 
 @pytest.mark.parametrize(
-    "role", ["cluster", "etcd", "live_import", "node", "recover_site", "rolling_migration"]
+    "role",
+    [
+        "cluster",
+        "etcd",
+        "live_import",
+        "maintenance_lock",
+        "node",
+        "recover_site",
+        "rolling_migration",
+    ],
 )
 def test_no_task_follows_the_endpoint_of_the_controller(role: str) -> None:
     for file in (ROLES / role / "tasks").glob("*.yml"):
