@@ -61,6 +61,7 @@ def test_host_dies_during_a_drain_and_the_next_run_is_killed(lab: RollingLab) ->
             RUN_SECONDS,
             poll_seconds=2,
         )
+        assert not run.is_over, run.tail
         env.lab("kill", "node2")
         assert "would lose its quorum without node1" in run.fails(), run.tail
     assert "node1" not in rebooted_hosts(env, before)
