@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from blixard.model.machine_layout import LAYOUT_LEVEL, merged
 from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion, detect, interface_names
 from blixard.foreign_vms.machine import Machine
+from blixard.model.machine_layout import LAYOUT_LEVEL, merged
 
 MAC = "52:54:00:00:00:0"
 BRIDGE_ON_FIRST_PORT = """

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from blixard.model.machine_layout import nic_key
 from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion, detect
 from blixard.model import requests as r
 from blixard.model.formats.boot_state import BootState
+from blixard.model.machine_layout import nic_key
 from blixard.model.vm import CloudInitSeed, DesiredState, NicSpec, Power, VmSpec, WaitCondition
 from blixard.scheduler.vm import identity
 from tests.services.importing.test_archive import exported, imported
