@@ -20,8 +20,10 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
 
 IMAGE = ROOT / ".cache/guest/cloud-debian.qcow2"
 ADDRESS = "192.0.2.50"
-# These servers end with the private host's namespaces.
+# /sys must show the private host's interfaces. The servers end with its namespaces.
 START_SERVERS = f"""
+mount -t sysfs sysfs /mnt && mount --bind /mnt/class/net /sys/class/net
+mount --bind /mnt/devices/virtual/net /sys/devices/virtual/net
 ip link add br0 up type bridge
 ip address add 192.0.2.1/24 dev br0
 dnsmasq --conf-file=/dev/null --port=0 --pid-file= --leasefile-ro --dhcp-range={ADDRESS},{ADDRESS}
