@@ -97,6 +97,15 @@ def test_quorum_of_older_daemons_is_checked_without_a_lock(api: ApiServer) -> No
     assert "bring back node3" in result_of("maintenance_lock", fails=True, **task)["msg"]
 
 
+def test_only_a_late_renewal_proves_a_live_owner() -> None:
+    rival = _maintenance_lock.Rival()
+    for now in (0, 5, 10, 15):
+        rival.note_lock({"ttl_seconds": 60, "renewed_age_ms": now}, now)
+    assert rival.may_be_gone(now=100)
+    rival.note_lock({"ttl_seconds": 60, "renewed_age_ms": 101}, now=101)
+    assert not rival.may_be_gone(now=101)
+
+
 def test_owner_gets_time_to_renew_after_its_host_is_back() -> None:
     rival = _maintenance_lock.Rival()
     rival.note_lock({"ttl_seconds": 60, "renewed_age_ms": 0}, now=0)

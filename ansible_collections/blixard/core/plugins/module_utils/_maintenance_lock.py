@@ -66,14 +66,14 @@ class Rival:
 
     def __init__(self) -> None:
         self.lock: dict | None = None
-        self._first_seen = 0.0
-        self._renewals = 0
+        self._first_seen = self._last_renewed = 0.0
         self._expired_since: float | None = None
 
     def note_lock(self, lock: dict | None, now: float) -> None:
         if lock != self.lock:
-            self._renewals += self.lock is not None
-            self.lock, self._first_seen, self._expired_since = lock, now, None
+            if self.lock is None:
+                self._first_seen = now
+            self.lock, self._last_renewed, self._expired_since = lock, now, None
 
     def note_refusal(self, reason: str, now: float) -> None:
         if reason != EXPIRED:
@@ -82,11 +82,16 @@ class Rival:
             self._expired_since = now
 
     def may_be_gone(self, now: float) -> bool:
-        """Return whether waiting for the expiry is worthwhile. One renewal can be in flight when a run is killed."""
+        """Return whether waiting for the expiry is worthwhile.
+
+        A slow host can deliver several renewals after their run was killed, so only a late renewal proves a live owner.
+        The cluster's clock can lag after an election, which delays the expiry.
+        """
         if self.lock is None or self._expired_since is not None:
             return True
         ttl = self.lock["ttl_seconds"]
-        return self._renewals < 2 and 0 < ttl <= WATCHED_TTL_MAX and now - self._first_seen < ttl + ELECTION_SECONDS
+        is_alive = self._last_renewed - self._first_seen >= ttl
+        return not is_alive and ttl <= WATCHED_TTL_MAX and now - self._last_renewed < 2 * ttl + ELECTION_SECONDS
 
     def is_gone(self, now: float) -> bool:
         """Return whether to take over. After a reboot or an outage, a live owner needs time for its next renewal."""
