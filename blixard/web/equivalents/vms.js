@@ -97,8 +97,10 @@ export const VM_MAPPINGS = {
   "VmService/DeleteVm": deleteVm,
 
   "VmService/RecreateVmDisk": ({ name, volume, firmware_state }) => ({
-    task: task(`Recreate ${firmware_state ? "the firmware state" : "a lost disk"} of`, name, "vm_recreate_disk",
-      { name, ...nonEmpty({ volume, firmware_state }) }),
+    task: task(`Recreate ${firmware_state ? "the firmware state" : "a lost disk"} of`, name, "vm_recreate_disk", {
+      name,
+      ...nonEmpty({ volume, firmware_state }),
+    }),
     commands: [command("vm recreate-disk", [name], nonEmpty({ volume, "firmware-state": firmware_state, yes: true }))],
   }),
   "VmService/UndeleteVm": ({ name, uuid, new_name, without_nics }) => ({

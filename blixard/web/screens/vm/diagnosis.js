@@ -158,7 +158,12 @@ function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes, los
   if (!root_disk_lost && !lost_volumes.length) {
     if (lost_firmware_state?.length) {
       const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until the file is replaced.");
-      return { tone: "danger", title: "The firmware state is lost", text, remedies: ["restoreFirmware", "failover", "recreateFirmware"] };
+      return {
+        tone: "danger",
+        title: "The firmware state is lost",
+        text,
+        remedies: ["restoreFirmware", "failover", "recreateFirmware"],
+      };
     }
     return { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] };
   }
