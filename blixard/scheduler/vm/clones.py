@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.machine_layout import with_new_macs, with_new_volumes
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.firmware_state import FirmwarePart
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, VmSpec, VmState
@@ -20,6 +21,7 @@ from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.capabilities import snapshot_clone_blocker
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
+from blixard.state.vm.firmware_state import lost_firmware, require_firmware
 from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.snapshots import find_snapshot
 
@@ -47,6 +49,10 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     cloning = _plan_disk_copy(state, source, desired, copies)
     if reason := unreachable_reason(state, source.node):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    if not desired.from_snapshot:
+        # The node checks the files again, but its refusal leaves a failed VM behind.
+        needed = [part for part in lost_firmware(source) if part is not FirmwarePart.TPM]
+        require_firmware(source, needed, "cloned")
     hardware.check_clone(source, desired.given)
     inherits = "user_data" not in desired.given
     complete_request = replace(

@@ -51,6 +51,8 @@ async def test_loss_blocks_every_copy_and_the_restore_spares_the_rest(pair: Pair
         "start db",
     ):
         assert "has lost the UEFI variable store" in await pair.run(f"vm {command}", 1), command
+    assert "has lost the UEFI" in await pair.run("vm clone db refused --no-tpm", 1)
+    assert "refused" not in await pair.run("vm list")
     assert "(firmware state lost)" in await pair.run("vm list")
     await follow_advice(pair)
     assert contents(pair) == expected
