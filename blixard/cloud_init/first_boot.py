@@ -107,8 +107,8 @@ def user_data(
     if not is_mime(own) and not kind_of(own):
         raise FirstBootError(
             "keys, a password and packages require cloud-init, which would ignore this "
-            f"user-data: begin the user-data with {HEADER} or #!, or add them to the user-data "
-            "yourself"
+            "user-data. For Ignition or Talos, put them into the user-data yourself. For "
+            f"cloud-init, begin the user-data with {HEADER} or #!"
         )
     boundary = "blixard-" + hashlib.sha256(own.encode()).hexdigest()[:16]
     parts = (

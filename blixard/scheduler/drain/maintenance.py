@@ -73,7 +73,7 @@ def _check_quorum(voters: Set[str], nodes: Set[str], down: Set[str]) -> None:
     if len(voters - nodes) >= needed:
         advice = f"Bring back {', '.join(sorted((voters & down) - nodes))} first"
     else:
-        advice = "Add voters, take fewer hosts down at once, or allow the loss of the quorum"
+        advice = "Add voters, take fewer hosts down at once, or use --allow-quorum-loss"
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         f"the cluster would lose its quorum without {', '.join(sorted(voters & nodes))}: "
