@@ -574,7 +574,10 @@ async def restore_firmware(
     )
     subject = f"the firmware state of VM {name}"
     if not result.backup:
-        message = f"{subject} is not recorded as lost: if the guest is running, stop the VM first"
+        message = (
+            f"{subject} is not recorded as lost: a loss is found only while the VM is stopped. To "
+            "replace an intact or blank state, see docs/operations/lost-disks.md"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     verb = "would be" if dry_run else "is"
     session.show_result(result, f"{subject} {verb} restored from backup {result.backup}")

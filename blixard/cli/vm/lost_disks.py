@@ -52,7 +52,8 @@ async def recreate_disk(
     if firmware_state:
         disk, blank = "the firmware state", "a blank state"
     if not reply.changed:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{disk} of VM {name} is not lost")
+        message = f"{disk} of VM {name} is not lost: a node checks its stopped VMs once a minute"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
     vm = present(reply.vm, "vm")
     note = f"{disk} is replaced with {blank}, whose backups will displace the earlier backups"
     if vm.status.root_disk_lost or vm.status.lost_volumes or vm.status.lost_firmware_state:

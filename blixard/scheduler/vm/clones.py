@@ -100,6 +100,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         warnings=(
             *creation.warnings,
             *_crash_consistency_warnings(source, desired),
+            *identity.copy_warnings(source.spec, vm.spec),
             *labels.inherited_label_warnings(vm.name, source.name, inherited_labels),
             *(
                 f"volume {name} is not cloned, because it was attached after the snapshot"

@@ -63,8 +63,8 @@ def with_smbios_of(spec: VmSpec, other: VmSpec) -> VmSpec:
 
 
 def copy_warnings(original: VmSpec, copy: VmSpec) -> tuple[str, ...]:
-    """Return a warning if a restore or an archive's import gives an imported guest a seed."""
-    if original.cloud_init_seed is copy.cloud_init_seed:
+    """Return a warning if the copy of an imported guest gets a seed."""
+    if copy.cloud_init_seed in {original.cloud_init_seed, CloudInitSeed.AUTO}:
         return ()
     return (f"{copy.name} is a new machine with its own cloud-init seed: {FIRST_BOOT_EFFECTS}",)
 

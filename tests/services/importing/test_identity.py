@@ -55,7 +55,7 @@ async def test_only_a_clone_and_user_data_add_the_seed(empty: InProcessNode, con
     assert not announces_first_boot(changed.warnings)
     assert not await sees_seed(empty)
     clone = r.CloneVmRequest(name="db", spec=VmSpec(name="db2"), power=Power.RUNNING)
-    await empty.call("VmService/CloneVm", clone)
+    assert announces_first_boot((await empty.call("VmService/CloneVm", clone)).warnings)
     assert await sees_seed(empty, "db2")
     changed = await empty.apply("db", user_data="#!/bin/sh\n", state=DesiredState.RESTARTED)
     assert announces_first_boot(changed.warnings)
