@@ -13,12 +13,13 @@ from blixard.schema import convert
 V = TypeVar("V", bound=Value)
 
 LARGE_BYTES = 128 * 1024
+MANY_FIELDS = 10_000
 
 
 async def encode(reply: Value) -> bytes:
     """Serialize a reply in the protobuf wire format."""
-    # Encoding as MessagePack is the cheapest way to measure a nested value.
-    if len(msgspec.msgpack.encode(reply)) < LARGE_BYTES:
+    # The cost follows the number of nested fields, and JSON is the cheapest way to count them.
+    if msgspec.json.encode(reply).count(b',"') < MANY_FIELDS:
         return convert.encode(reply)
     return await compute(convert.encode, reply)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -69,7 +71,9 @@ async def test_incomplete_requests_count_against_the_budget() -> None:
             assert await other.unary(LIST, r.ListVmsRequest()) is not None
 
 
-async def test_unread_replies_count_against_the_budget() -> None:
+async def test_unread_replies_count_against_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    # All replies must be made before a write timeout frees any of the budget.
+    monkeypatch.setattr("blixard.aiokit.pacing.SLICE_SECONDS", TIMEOUT_SECONDS)
     dispatcher, limits = (
         ScriptedDispatcher(),
         Limits(max_caller_memory_bytes=BUDGET, write_seconds=0.5),
