@@ -175,3 +175,9 @@ async def test_repaired_notification_target_gets_the_pending_events(
         hook.status = 200
         await cluster.follow("notification_failing", "notification-target/hook")
         await cluster.until(lambda: any(event["subject"] == "node/node1" for event in hook.events))
+
+
+async def test_abandoned_maintenance_lock_is_released(cluster: OperatedCluster) -> None:
+    await cluster.run("node lock acquire alice --ttl 1s")
+    await cluster.follow("maintenance_lock", "cluster", "interrupted playbook")
+    assert "bob holds" in await cluster.run("node lock acquire bob")

@@ -34,6 +34,7 @@ SHA = "ab" * 32
 VALID_VALUES: dict[str, Any] = {
     "name": "a",
     "vm_name": "a",
+    "owner": "a",
     "host_is_off": True,
     "version": "1",
     "spec": {"name": "a", "vcpus": 1, "memory_mib": 64},
@@ -84,6 +85,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "SetSecurityGroupRequest": {"spec": {"name": "a"}},
     "FetchVmImageRequest": {"url": VALID_VALUES["url"]},
     "GetVmImageRequest": {"name": "a"},
+    "RestoreVmDiskRequest": {"volume": "v"},
     "PrefetchVmImageRequest": {"on": ["n1"]},
     "PinVmImageRequest": {"on": ["n1"]},
     "SetMemberRoleRequest": {"role": "voter"},

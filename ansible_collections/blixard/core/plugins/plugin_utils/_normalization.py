@@ -13,7 +13,7 @@ from ansible_collections.blixard.core.plugins.module_utils import _parse, _text_
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import exact_seconds, seconds
 
-DURATIONS = ("autostart_delay", "deadline", "exec_timeout", "stop_timeout", "timeout", "wait_timeout")
+DURATIONS = ("autostart_delay", "deadline", "exec_timeout", "lock_timeout", "stop_timeout", "timeout", "wait_timeout")
 """Options that a module takes as a number of seconds."""
 _FILE_CONTENT_OPTIONS = ("network_config", "text", "user_data")
 """Options often filled by the `file` lookup, which preserves a byte order mark."""
