@@ -36,7 +36,7 @@ _FIELDS: dict[str, dict[str, Any]] = {
     "GetVmImage": {"name": "tiny", "version": "1"},
     "ApplyVmImage": {"name": "tiny", "version": "1", "sha256": IMAGE_SHA256},
     "WatchImageTransfers": {"name": "tiny", "version": "1", "until_done": True},
-    "RecoverVm": {"name": "vm-00002", "host_is_off": True},
+    "RecoverVm": {"name": "vm-00002"},
     "CheckPolicy": {"text": "forbid (principal, action, resource) when { false };"},
     "SetDeviceClass": {"spec": {"name": "gpu", "ids": ["10de:1eb8"]}},
     "ApplyVolume": {"name": "data", "size_mib": 1024, "pool": POOL},
