@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from pathlib import Path
 
@@ -133,6 +134,26 @@ def test_no_further_host_is_changed_while_a_replica_has_not_recovered(
         assert cluster.nodes["node2"]["state"] == "active"
         assert "The node is active again" in done
         hosts.need_reboot(["node1"])
+
+
+@pytest.mark.long
+def test_next_host_is_not_drained_while_ceph_needs_it(
+    cluster: SmallCluster, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    programs = {
+        "systemctl": "echo ceph-osd@3.service loaded active running",
+        "ceph": f"[ ! -e {hosts.root}/reboots ] || exit 16",
+    }
+    for name, script in programs.items():
+        (hosts.root / name).write_text(f"#!/bin/sh\n{script}\n")
+        (hosts.root / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(hosts.root), prepend=os.pathsep)
+    cluster.leader = "node3"
+    hosts.need_reboot(NAMES)
+    code, done = hosts.run(blixard_wait_for_ceph=True, blixard_ceph_timeout=0)
+    assert code != 0 and "Ceph does not allow osd.3 to stop" in done, done
+    assert hosts.reboots == ["node1"]
+    assert ("drain", "node2") not in cluster.calls
 
 
 @pytest.mark.long
