@@ -162,7 +162,7 @@ WITHOUT_A_MODULE = {
         "CheckCephPool GetRecentUsage"
     ),
     "meant for interactive use": (
-        "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
+        "OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "ListAllowedActions ListVmEvents ListBackupJobs BuildUserData ResyncState "
         "ListEnrolments RevokeEnrolment CreateSignInLink ExportPlaybook SendTestNotification"
     ),

@@ -91,6 +91,8 @@ def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Rel
                 (vm["status"].get("ha") or {}).pop(key, None)  # a forecast, which is not stored
             for key in ("done_bytes", "total_bytes", "error"):
                 (vm["status"].get("live_copy") or {}).pop(key, None)  # the copy is tried again
+            if vm["status"].get("live_copy"):
+                del vm["status"]["message"]  # quotes the progress and the error
             replication = vm["status"].get("protection") or {}
             for part in (replication, *replication.get("copies", ())):
                 for key in ("age_seconds", "late", "message"):
