@@ -30,7 +30,9 @@ def test_live_and_offline_migration_define_the_same_machine() -> None:
         create_with_history(client, "fw", "node1")
         original, seen = machine_on("node1"), guest_view(client, "fw")
         for target in ("node2", "node3"):
-            client.wait_operation(client.migrate_vm("fw", target).id, timeout_seconds=SECONDS)
+            started = client.migrate_vm("fw", target)
+            ended = client.wait_operation(started.id, timeout_seconds=SECONDS)
+            assert client.vm("fw").node == target, ended.message
             assert machine_on(target) == original
             client.stop_vm("fw", force=True)
             client.wait_vm("fw", [WaitCondition.STOPPED], timeout_seconds=SECONDS)

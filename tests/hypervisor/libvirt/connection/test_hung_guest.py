@@ -97,7 +97,8 @@ async def test_hung_guest_is_observed_with_its_last_known_details(
         found = await libvirt_host.backend.observe(guest.uuid)
         assert found is not None
         assert "SIGSTOP" in found.reason
-        same = {"state": before.state, "reason": before.reason}
+        assert found.layout is None, "a cached layout must not be recorded"
+        same = {"state": before.state, "reason": before.reason, "layout": before.layout}
         assert {**_fields(found), **same} == _fields(before)
 
 
