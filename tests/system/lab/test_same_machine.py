@@ -29,6 +29,11 @@ def test_live_and_offline_migration_define_the_same_machine() -> None:
         client.upload_image(IMAGE, "tiny", "1")
         create_with_history(client, "fw", "node1")
         original, seen = machine_on("node1"), guest_view(client, "fw")
+        # QEMU cannot migrate a process from which an earlier `user` interface was removed.
+        client.stop_vm("fw", force=True)
+        client.wait_vm("fw", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
+        client.start_vm("fw")
+        client.wait_vm("fw", [WaitCondition.RUNNING], timeout_seconds=SECONDS)
         for target in ("node2", "node3"):
             started = client.migrate_vm("fw", target)
             ended = client.wait_operation(started.id, timeout_seconds=SECONDS)
