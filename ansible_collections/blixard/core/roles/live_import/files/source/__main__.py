@@ -122,7 +122,8 @@ def _inspect(vm: Libvirt | Proxmox) -> dict:
     for label, file in files.items():
         vm.activate(file)
         disks.virtual_size(label, file)
-    return {"description": description, "files": files, "autostart": vm.has_autostart(), "snapshots": vm.unlocking_snapshots(), **ask_guest_agent(vm, description)}
+    facts = {"description": description, "files": files, "autostart": vm.has_autostart(), "snapshots": vm.unlocking_snapshots()}
+    return {**facts, **ask_guest_agent(vm, description)}
 
 
 def _describe(state: dict) -> None:
