@@ -57,7 +57,8 @@ install_packages() {
     echo "installing: ${missing[*]}"
     ensure_apt_lists
     # Finish any interrupted installation first, or apt refuses to run.
-    as_root dpkg --configure -a
+    # dpkg fails at once during a concurrent installation, for which apt waits.
+    as_root dpkg --configure -a || true
     if ! install_and_record "${missing[@]}"; then
         # The package lists may be out of date.
         as_root apt-get -qq update
