@@ -14,6 +14,7 @@ from blixard.model.vm_fields import FIELDS
 _EMPTY_REQUEST_SUFFIXES = (
     b',"add_labels":{},"remove_labels":[]}',
     b',"add":null,"remove":null}',
+    b',"admitted_vms":[]}',
     b',"firmware_state":false}',
     b',"release":false}',
     b',"data_lost":false}',
