@@ -20,6 +20,8 @@ LABEL = {"blixard-verify": "true"}
 def test_a_vm_needs_the_name_and_the_label_to_be_deleted(daemon: DaemonProcess, task: Task) -> None:
     kept = {f"{RUN}-2": {}, "blixard-verify-clone": LABEL}
     task("backup", state="initialized")
+    # Other test files share the daemon and its store.
+    earlier = {backup["name"] for backup in task("backup_info")["backups"]}
     for name, labels in {f"{RUN}-1": LABEL, **kept}.items():
         task("vm", name=name, labels=labels, state="started", **SMALL)
         task("backup", name=name)
@@ -29,6 +31,6 @@ def test_a_vm_needs_the_name_and_the_label_to_be_deleted(daemon: DaemonProcess, 
     subprocess.run([sys.executable, SCRIPT, daemon.run_dir / "api.sock"], check=True)
 
     assert {vm["spec"]["name"] for vm in task("vm_info")["vms"]} == set(kept)
-    assert {backup["name"] for backup in task("backup_info")["backups"]} == set(kept)
+    assert {backup["name"] for backup in task("backup_info")["backups"]} == {*kept, *earlier}
     networks = task("network_info")["networks"]
     assert [network["name"] for network in networks if network["spec"]] == ["blixard-verify"]

@@ -141,6 +141,7 @@ FIELD_VALUES: dict[str, Any] = {
     "new_name": "fresh",
     "domain": "foreign",
     "snapshot": "s",
+    "owner": "alice",
     "volume": "fresh",
     "size_mib": 2,
     "command": ("true",),

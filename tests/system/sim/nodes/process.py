@@ -16,7 +16,7 @@ from blixard.reconcile.cluster.clock_loop import ClockLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.member_loop import MemberLoop
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.node_context import NodeContext
+from blixard.services.base.node_context import PROPOSALS_MAX, NodeContext
 from blixard.services.base.pending_placements import PendingPlacements
 from blixard.services.pipeline import Pipeline
 from tests.system.sim.core_observer import CoreObserver, Invariants
@@ -147,6 +147,8 @@ class Process:
             "image_ports": SimpleNamespace(catalog={}),
             "stop_timeout_seconds": 60,
             "pending_placements": PendingPlacements(),
+            "proposal_slots": asyncio.Semaphore(PROPOSALS_MAX),
+            "report_age_ms": int,
         }
         return NodeContext(**{field.name: parts[field.name] for field in fields(NodeContext)})
 
