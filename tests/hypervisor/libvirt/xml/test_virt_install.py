@@ -80,6 +80,8 @@ async def test_each_difference_has_a_reason(libvirt_host: LibvirtHost, tmp_path:
     domain = host.domain(vcpus=1, memory_mib=1024, nics=nics, hardware_revision=NEWEST_REVISION)
     await host.backend.define(domain)
     root = fromstring(host.virsh("dumpxml", domain.uuid))
+    for override in root.findall("{*}capabilities"):  # added by --short-cpu-probe
+        root.remove(override)
     ours = set(facts(root))
 
     # For a disk in a directory, virt-install would leave a storage pool behind.
