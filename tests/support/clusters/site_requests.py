@@ -14,6 +14,9 @@ from tests.support.clusters.large_site import GROUP, IMAGE, IMAGE_SHA256, NETWOR
 VM = "vm-00000"
 """A VM on the node n1 and on the shared pool."""
 
+SCRAPE = "metrics"
+"""The name of a scrape of ``/metrics`` among the names of methods."""
+
 _NEW_VM = {
     "name": "new",
     "image": IMAGE,

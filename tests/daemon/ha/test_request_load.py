@@ -1,0 +1,101 @@
+"""A flood of reads and dry runs causes no election, costs no lease, and does not prevent failover.
+
+BLIXARD_SITE_VMS, BLIXARD_SITE_CALLERS, BLIXARD_SITE_SECONDS and BLIXARD_SITE_FORKS set the size.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+from http import HTTPStatus
+from pathlib import Path
+
+import pytest
+
+from bench.ansible.playbook import play
+from blixard.client.aio import AsyncClient
+from tests.support.clusters.daemons import Cluster
+from tests.support.clusters.running_site import CALL_SECONDS, running_site, running_vms_by_node
+from tests.support.clusters.site_callers import CALLS, repeating_calls
+from tests.support.clusters.site_requests import REFUSED
+from tests.support.waiting import TIMEOUT_SECONDS, until
+
+VMS = int(os.environ.get("BLIXARD_SITE_VMS", "30"))
+CALLERS = int(os.environ.get("BLIXARD_SITE_CALLERS", "10"))
+SECONDS = int(os.environ.get("BLIXARD_SITE_SECONDS", "5"))
+FORKS = int(os.environ.get("BLIXARD_SITE_FORKS", "3"))
+
+pytestmark = [pytest.mark.long, pytest.mark.programs, pytest.mark.timeout(900 + SECONDS + 3 * VMS)]
+
+DISARMED, FROZEN = "disarmed VMs", "no valid lease: armed guests are frozen"
+FAILURE_EVENTS = (FROZEN, "call failed")
+
+
+def count_events(cluster: Cluster, *events: str) -> Counter[tuple[str, str]]:
+    return Counter(
+        (name, record["event"])
+        for name, daemon in cluster.daemons.items()
+        for record in daemon.events
+        if record["event"] in events
+    )
+
+
+def raft_term(cluster: Cluster) -> int:
+    events = (record for daemon in cluster.daemons.values() for record in daemon.events)
+    return max(int(record["term"]) for record in events if record["event"] == "leader_changed")
+
+
+def run_play(directory: Path, endpoint: str) -> None:
+    """Read the cluster's status for all hosts of a play at once."""
+    inventory = directory / "hosts.ini"
+    inventory.write_text(f"host[1:{FORKS}] ansible_connection=local\n")
+    check = {"that": "lookup('blixard.core.blixard', 'cluster').leader != ''"}
+    play(
+        directory,
+        {"ansible.builtin.assert": check},
+        ANSIBLE_INVENTORY=str(inventory),
+        ANSIBLE_FORKS=str(FORKS),
+        BLIXARD_ENDPOINT=endpoint,
+    )
+
+
+async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Path) -> None:
+    async with running_site(VMS, empty_nodes=1) as cluster:
+        leader = await cluster.leader()
+        follower, victim = (name for name in ("n1", "n2", "n3") if name != leader)
+        flooded = [cluster.daemons[leader], cluster.daemons[follower]]
+        term, disarmed = raft_term(cluster), count_events(cluster, DISARMED)
+        print(f"{VMS} VMs are protected")
+        try:
+            async with (
+                AsyncClient(cluster.endpoint(leader), timeout=CALL_SECONDS) as client,
+                repeating_calls(flooded, CALLERS) as replies,
+            ):
+                await asyncio.gather(
+                    asyncio.sleep(SECONDS),
+                    asyncio.to_thread(run_play, tmp_path, cluster.endpoint(follower)),
+                )
+                await until(lambda: {name for name, _ in replies} == set(CALLS))
+                print("replies by status:", Counter(status for _, status in replies.elements()))
+                served = {name for name, status in replies if status == HTTPStatus.OK}
+                assert not set(CALLS) - REFUSED - served, replies
+                assert raft_term(cluster) == term
+                assert count_events(cluster, DISARMED) == disarmed
+                assert sum(vm.armed for vm in (await client.ha_status()).vms) == VMS
+
+                await cluster.kill(victim)
+                await until(
+                    lambda: running_vms_by_node(client),
+                    "all VMs run on the surviving nodes",
+                    TIMEOUT_SECONDS + VMS,
+                    holds=lambda counts: counts.total() == VMS and victim not in counts,
+                    poll_seconds=5,
+                )
+            assert raft_term(cluster) == term
+            assert not count_events(cluster, *FAILURE_EVENTS)
+            # Two voters cannot survive another failure, so disarming is now correct.
+            await until(lambda: count_events(cluster, DISARMED) - disarmed, poll_seconds=1)
+        finally:
+            for name, daemon in cluster.daemons.items():
+                (tmp_path / f"{name}.log").write_text(daemon.log)
