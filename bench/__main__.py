@@ -59,6 +59,7 @@ BENCHMARKS: Mapping[str, str] = {
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
     "rolling": "bench.migration.rolling",
+    "site": "bench.site.suite",
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",
     "ui": "bench.ui.suite",

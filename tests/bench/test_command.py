@@ -117,6 +117,7 @@ ONCE = {
     "memory",
     "regions",
     "rolling",
+    "site",
     "start",
     "stress",
     "ui",
