@@ -7,6 +7,7 @@ has an anti-affinity rule. Benchmarks also run this module with the code of vers
 
 from __future__ import annotations
 
+import hashlib
 import time
 from collections.abc import Sequence
 
@@ -34,7 +35,8 @@ from blixard.state.tables import vms as vm_table
 from tests.support.storage.pools import with_safe_fencing
 
 IMAGE, POOL, NETWORK, GROUP, SCHEDULE = "tiny:1", "nas", "overlay", "web", "nightly"
-IMAGE_SHA256 = "5" * 64
+IMAGE_CONTENT = bytes(1 << 20)
+IMAGE_SHA256 = hashlib.sha256(IMAGE_CONTENT).hexdigest()
 _VOTERS_MAX = 5
 _MEMORY_MIB = (1024, 2048, 4096)
 _HOST_MIB_PER_VM = 6144

@@ -18,7 +18,15 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from tests.support.clusters.daemons import Cluster
-from tests.support.clusters.large_site import GROUP, IMAGE, NETWORK, POOL, SCHEDULE, site_state
+from tests.support.clusters.large_site import (
+    GROUP,
+    IMAGE,
+    IMAGE_CONTENT,
+    NETWORK,
+    POOL,
+    SCHEDULE,
+    site_state,
+)
 from tests.support.programs.daemon import AFTER_IMPORTS, ANY_PORT, ROOT, scratch_directory
 from tests.support.waiting import TIMEOUT_SECONDS, is_unavailable, until
 
@@ -82,13 +90,14 @@ async def running_vms_by_node(client: AsyncClient) -> Counter[str]:
 
 async def _create_resources(client: AsyncClient, template: ClusterState, root: Path) -> None:
     disk, pool = root / "disk.raw", root / "pool"
-    disk.write_bytes(bytes(1 << 20))
+    disk.write_bytes(IMAGE_CONTENT)
     pool.mkdir()
     name, version = IMAGE.split(":")
     await client.upload_image(disk, name, version)
     await client.set_pool(replace(template.pools[POOL].spec, path=str(pool), plain_directory=True))
     await client.set_network(template.networks[NETWORK].spec)
     await client.set_security_group(template.security_groups[GROUP].spec)
+    await client.init_vm_backup_store("nas")
     await client.set_backup_schedule(template.schedules[SCHEDULE].spec)
     await until(
         lambda: client.pool(POOL),
