@@ -20,6 +20,7 @@ NEWER_FIELDS |= {"from_snapshot", "directory", "expect_revision"}
 NEWER_FIELDS |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}
 NEWER_FIELDS_BY_REQUEST = {
+    r.CordonNodeRequest: {"admitted_vms"},
     r.ShareVmImageRequest: IMPORTS,
     r.ApplyVmImageRequest: IMPORTS | {"placing", "placing_mask", "expect_revision"},
     r.FetchVmImageRequest: IMPORTS | {"username", "password", "headers", "from_catalog", "refresh"},
