@@ -140,7 +140,7 @@ _pacers: WeakKeyDictionary[asyncio.AbstractEventLoop, Pacer] = WeakKeyDictionary
 def running_clock() -> Callable[[], float]:
     """Return a clock for time slices.
 
-    The loop's own clock keeps simulations deterministic, but uvloop's clock stands still during an
+    The loop's clock keeps simulations deterministic, but uvloop updates its clock only once per
     iteration.
     """
     loop = asyncio.get_running_loop()
