@@ -144,7 +144,7 @@ def running_clock() -> Callable[[], float]:
     iteration.
     """
     loop = asyncio.get_running_loop()
-    return loop.time if isinstance(loop, asyncio.BaseEventLoop) else time.monotonic
+    return time.monotonic if type(loop).__module__.startswith("uvloop") else loop.time
 
 
 def current_pacer() -> Pacer:

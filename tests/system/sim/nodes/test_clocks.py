@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+from random import Random
+
 import pytest
 
+from blixard.aiokit.pacing import running_clock
+from tests.system.sim.nodes.clock import Clock, Loop
 from tests.system.sim.nodes.options import MILLISECOND, Options
 from tests.system.sim.nodes.run import run
 
@@ -24,3 +29,10 @@ def test_one_wrong_clock_causes_no_rejected_requests(voters: int, seed: int) -> 
     outcome = run(seed, EVENTS, options)
     assert outcome.violation == ""
     assert outcome.committed > 50
+
+
+def test_time_slices_use_the_simulated_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the real clock, the machine's load would change the order of events."""
+    loop = Loop(Clock(), Random(0), rate=1, callbacks_per_turn=1)
+    monkeypatch.setattr(asyncio, "get_running_loop", lambda: loop)
+    assert running_clock()() == 0
