@@ -137,8 +137,13 @@ install_extra_packages() {
     release=$(release_of "$1")
     make_layer debs "$release"
     cp -aT "$(layer debs "$release")" "$(root_of "$1")/srv/debs"
-    in_host "$1" env DEBIAN_FRONTEND=noninteractive sh -c \
-        'find /srv/debs -name "*.deb" -exec dpkg --install --skip-same-version {} + >/dev/null && rm -r /srv/debs'
+    # dpkg does not order its arguments, so a package with pre-dependencies may need a second pass.
+    in_host "$1" env DEBIAN_FRONTEND=noninteractive sh -ec '
+        pass() { find /srv/debs -name "*.deb" -exec dpkg --install --force-unsafe-io --skip-same-version {} +; }
+        { pass 2>&1 || pass || true; } >/dev/null
+        dpkg --configure --pending >/dev/null
+        pass >/dev/null
+        rm -r /srv/debs'
 }
 
 # extend_mirror HOST: offers EXTRA_PACKAGES to the host's apt.
