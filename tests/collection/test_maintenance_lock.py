@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -23,13 +22,18 @@ from tests.collection.conftest import TIMEOUT_S, Play
 from tests.collection.fake_cluster import SmallCluster
 from tests.collection.hosts import Hosts
 from tests.collection.modules.conftest import result_of
-from tests.collection.test_restart_order import SYSTEMCTL
 from tests.collection.test_rolling_migration_live import NAMES, Cluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 cluster, hosts = live.cluster, live.hosts
 PROGRAMS = Path(sys.executable).parent
+SYSTEMCTL = """case "$*" in
+*--value*) echo active ;;
+show*) printf 'LoadState=loaded\\nActiveState=active\\n' ;;
+*restart* | stop*) touch "$(dirname "$0")/restarts" ;;
+esac"""
+RunRole = Callable[..., Awaitable[tuple[int, str]]]
 
 
 async def lock_task(cluster: Cluster, owner: str, **arguments: Any) -> dict[str, Any]:
@@ -95,6 +99,18 @@ def test_quorum_of_older_daemons_is_checked_without_a_lock(api: ApiServer) -> No
     assert result_of("maintenance_lock", **task)["lock"] is None
     old.unreachable.add("node3")
     assert "bring back node3" in result_of("maintenance_lock", fails=True, **task)["msg"]
+
+
+def test_older_daemons_without_a_quorum_can_be_repaired(
+    api: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_maintenance_lock, "ELECTION_SECONDS", 0)
+    old = SmallCluster(api, *NAMES)
+    old.unreachable.add("node3")
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
+    result_of("maintenance_lock", skip_if=["no_quorum"], fails=True, **task)
+    old.leader = ""
+    assert "no quorum" in result_of("maintenance_lock", skip_if=["no_quorum"], **task)["msg"]
 
 
 def test_only_a_late_renewal_proves_a_live_owner() -> None:
@@ -215,40 +231,89 @@ async def test_controller_asks_again_before_its_own_reboot(
     assert owner_of(cluster)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("role", "file"), [("node", "restart_order"), ("relay", "restart"), ("etcd", "restart")]
-)
-async def test_restart_needs_the_lock(
-    cluster: Cluster, play: Play, tmp_path: Path, role: str, file: str
-) -> None:
-    for name, script in (("systemctl", SYSTEMCTL), ("etcd-tool", "#!/bin/sh\nsystemctl restart\n")):
-        (tmp_path / name).write_text(script)
+@pytest.fixture
+def run_role(cluster: Cluster, play: Play, tmp_path: Path) -> RunRole:
+    """Run a role's task file on node2. Restarting or stopping a service creates `restarts`."""
+    for name, script in (
+        ("systemctl", SYSTEMCTL),
+        ("etcd-tool", "systemctl restart"),
+        ("virsh", "echo '<model>dac</model><baselabel>+0:+0</baselabel>'"),
+    ):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
-    variables = {
+    (tmp_path / "qemu.conf").touch()
+    defaults = {
         "ansible_python_interpreter": sys.executable,
         "blixard_outdated": ["node2"],
+        "blixard_deb": "blixard.deb",  # the role then changes no file in /usr
         "blixard_runs_guard": False,
+        "blixard_guard_unit": str(tmp_path / "guard.service"),
+        "blixard_qemu_conf": str(tmp_path / "qemu.conf"),
+        "blixard_migration_certificates": str(tmp_path / "migration"),
         "blixard_etcd_tool": "etcd-tool",
         "blixard_etcd_client_url": "",
     }
-    task = {
-        "ansible.builtin.import_role": {"name": f"blixard.core.{role}", "tasks_from": file},
-        "environment": {
-            "PATH": f"{tmp_path}:{PROGRAMS}:/usr/bin:/bin",
-            "BLIXARD_ENDPOINT": cluster.endpoints["node2"],
-        },
-    }
 
-    def run() -> subprocess.CompletedProcess[str]:
-        return play([task], "-i", "node2,", "-c", "local", "-e", json.dumps(variables))
+    async def run(role: str, file: str, **variables: object) -> tuple[int, str]:
+        task = {
+            "ansible.builtin.import_role": {"name": f"blixard.core.{role}", "tasks_from": file},
+            "environment": {
+                "PATH": f"{tmp_path}:{PROGRAMS}:/usr/bin:/bin",
+                "BLIXARD_ENDPOINT": cluster.endpoints["node2"],
+            },
+        }
+        extra = json.dumps(defaults | variables)
+        result = await asyncio.to_thread(play, [task], "-i", "node2,", "-c", "local", "-e", extra)
+        return result.returncode, result.stdout + result.stderr
 
+    return run
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("role", "file", "runs_guard"),
+    [
+        ("node", "restart_order", False),
+        ("node", "guard", True),
+        ("node", "guard", False),
+        pytest.param(
+            "node",
+            "migration",
+            False,
+            marks=pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+        ),
+        ("relay", "restart", False),
+        ("etcd", "restart", False),
+    ],
+)
+async def test_restart_needs_the_lock(
+    cluster: Cluster, run_role: RunRole, tmp_path: Path, role: str, file: str, runs_guard: bool
+) -> None:
     await lock_task(cluster, "alice")
-    result = await asyncio.to_thread(run)
-    assert "alice holds the maintenance lock" in result.stdout + result.stderr
+    _, output = await run_role(role, file, blixard_runs_guard=runs_guard)
+    assert "alice holds the maintenance lock" in output
     assert not (tmp_path / "restarts").exists()
     await lock_task(cluster, "alice", state="released")
-    result = await asyncio.to_thread(run)
-    assert result.returncode == 0, result.stdout + result.stderr
+    code, output = await run_role(role, file, blixard_runs_guard=runs_guard)
+    assert code == 0, output
     assert (tmp_path / "restarts").exists()
     assert not owner_of(cluster)
+    if runs_guard or file == "migration":
+        await lock_task(cluster, "alice")
+        code, output = await run_role(role, file, blixard_runs_guard=runs_guard)
+        assert code == 0, f"unchanged settings need no lock: {output}"
+
+
+@pytest.mark.long
+async def test_daemon_that_the_quorum_needs_restarts_only_with_consent(
+    cluster: Cluster, run_role: RunRole, tmp_path: Path
+) -> None:
+    await cluster.stop_host("node3")
+    code, output = await run_role("node", "restart_order", blixard_lock_quorum_timeout=0)
+    assert "would lose its quorum without node2" in output
+    assert code != 0 and not (tmp_path / "restarts").exists()
+    code, output = await run_role(
+        "node", "restart_order", blixard_without_majority=True, blixard_quorum_attempts=1
+    )
+    assert code == 0, output
+    assert (tmp_path / "restarts").exists()

@@ -58,7 +58,8 @@ def write_play(directory: Path, tasks: str, programs: dict[str, str], **variable
 def run_isolated(directory: Path, script: str) -> str:
     done = subprocess.run(
         ["unshare", "--net", "--mount", "sh", "-ec", script],
-        env={**os.environ, "ANSIBLE_HOME": str(directory), "ANSIBLE_PIPELINING": "1"},
+        env={**os.environ, "ANSIBLE_HOME": str(directory), "ANSIBLE_PIPELINING": "1",
+             "ANSIBLE_COLLECTIONS_PATH": str(ROOT)},
         cwd=directory, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
@@ -91,10 +92,11 @@ def test_migration_certificates_get_the_group_of_qemu(tmp_path: Path, is_libvirt
     write_play(
         tmp_path,
         "migration.yml",
-        {"virsh": answer if is_libvirt_up else "exit 1"},
+        {"virsh": answer if is_libvirt_up else "exit 1", "blixard": "exit 1"},
         blixard_migration_certificates=str(tmp_path / "pki"),
         blixard_qemu_conf=str(tmp_path / "qemu.conf"),
     )
     run_isolated(tmp_path, PLAY)
     expected = 36 if is_libvirt_up else grp.getgrnam("libvirt-qemu").gr_gid
     assert (tmp_path / "pki").stat().st_gid == expected
+    assert "migrate_tls_x509_verify" in (tmp_path / "qemu.conf").read_text()

@@ -107,6 +107,8 @@ def _attempt(client: Client, params: dict, check_mode: bool, rival: Rival) -> di
     state, owner, nodes = params["state"], params["owner"], params["nodes"]
     if cluster.get("level", 0) < LOCK_LEVEL:
         if state != "released" and checks_quorum:
+            if "no_quorum" in params["skip_if"] and not any(voter["leads"] for voter in voters):
+                raise ApiError("unavailable", "the cluster has no leader")
             _check_quorum(voters, nodes or [])
         return _without_lock("not all nodes run Blixard 0.18.0 or later")
     if state == "renewed" and not check_mode:

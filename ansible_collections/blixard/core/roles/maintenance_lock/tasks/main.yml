@@ -15,7 +15,7 @@
     quorum: "{{ blixard_lock_quorum if blixard_lock_node_goes_down | bool else 'ignore' }}"
     skip_if: [no_daemon, no_quorum]
     lock_timeout: "{{ blixard_lock_timeout }}"
-    wait_timeout: 120 # the previous host may still be reconnecting
+    wait_timeout: "{{ blixard_lock_quorum_timeout }}"
   environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   register: blixard_host_lock
   changed_when: false

@@ -6,6 +6,7 @@ blixard_index_url: ""
 blixard_settings: {}
 blixard_consensus: raft
 blixard_witness: false
+blixard_without_majority: false
 blixard_guard: true
 blixard_watchdog_module: softdog
 blixard_iommu: false

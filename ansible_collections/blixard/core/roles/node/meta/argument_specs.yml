@@ -66,6 +66,13 @@ argument_specs:
         type: bool
         default: false
         version_added: 0.12.0
+      blixard_without_majority:
+        description:
+          - Restart a daemon even if other voters are down, so that the cluster has no quorum during the restart.
+          - Not needed with one or two voters, or on a host that reaches no quorum.
+        type: bool
+        default: false
+        version_added: 0.18.0
       blixard_guard:
         description:
           - Run C(blixard-guard.service), which fences this host's highly available guests when the

@@ -15,35 +15,27 @@
         force: "{{ ansible_check_mode }}" # in check mode, the link to this version may be missing
       when: not blixard_deb
 
-    - name: Install the guard's systemd unit
-      ansible.builtin.copy:
-        src: "{{ blixard_own_guard.stat.path }}"
-        dest: "{{ blixard_guard_unit }}"
-        remote_src: true
-        mode: "0644"
-      register: blixard_guard_copied
-      when: not blixard_deb
-
     - name: Create the drop-in directory of the guard's unit
       ansible.builtin.file:
         path: "{{ blixard_guard_unit }}.d"
         state: directory
         mode: "0755"
 
-    - name: Configure the watchdog driver
-      ansible.builtin.template:
-        src: watchdog.conf.j2
-        dest: "{{ blixard_guard_unit }}.d/watchdog.conf"
-        mode: "0644"
-      register: blixard_guard_configured
+    - name: Check whether the guard's unit is outdated
+      ansible.builtin.import_tasks: guard_settings.yml
+      check_mode: true
 
-    # Before the guard exits, the daemon disarms the node's VMs, so a restart freezes no guest.
+    - name: Restart the guard with the new unit
+      ansible.builtin.include_tasks: service_locked.yml
+      vars:
+        blixard_service_change: {reason: restart of blixard-guard, tasks: guard_restart.yml}
+      when: (blixard_guard_copied is changed or blixard_guard_configured is changed) and not ansible_check_mode
+
     - name: Start the guard
       ansible.builtin.systemd_service:
         name: blixard-guard.service
         enabled: true
-        state: >-
-          {{ 'restarted' if blixard_guard_copied is changed or blixard_guard_configured is changed else 'started' }}
+        state: started
         daemon_reload: true
       when: not (ansible_check_mode and blixard_guard_copied is changed)
 
@@ -55,12 +47,16 @@
         path: "{{ blixard_guard_unit }}"
       register: blixard_guard_installed
 
-    - name: Stop the guard
-      ansible.builtin.systemd_service:
-        name: blixard-guard.service
-        enabled: false
-        state: stopped
+    - name: Check whether the guard is running or enabled
+      ansible.builtin.import_tasks: guard_stop.yml
+      check_mode: true
       when: blixard_guard_installed.stat.exists or blixard_deb | length > 0
+
+    - name: Stop the guard
+      ansible.builtin.include_tasks: service_locked.yml
+      vars:
+        blixard_service_change: {reason: removal of blixard-guard, tasks: guard_stop.yml}
+      when: blixard_guard_stopped is changed and not ansible_check_mode
 
     - name: Remove the guard's files
       ansible.builtin.file:

@@ -55,19 +55,12 @@
   changed_when: false
   check_mode: false
 
-- name: Point libvirt to the directory for migration certificates
-  ansible.builtin.blockinfile:
-    path: "{{ blixard_qemu_conf }}"
-    marker: "# {mark} blixard"
-    block: |
-      migrate_tls_x509_cert_dir = "{{ blixard_migration_certificates }}"
-      migrate_tls_x509_verify = 1
-    state: "{{ 'present' if blixard_uses_native_tls | bool and not blixard_own_tls_settings.stdout else 'absent' }}"
-  register: blixard_qemu_conf_written
+- name: Check whether libvirt's settings are outdated
+  ansible.builtin.import_tasks: libvirt_settings.yml
+  check_mode: true
 
-# libvirtd reads qemu.conf only when it starts. Guests keep running.
-- name: Restart libvirt
-  ansible.builtin.include_tasks: libvirt_daemon.yml
+- name: Restart libvirt with the new settings
+  ansible.builtin.include_tasks: service_locked.yml
   vars:
-    blixard_libvirt_action: try-restart
+    blixard_service_change: {reason: restart of libvirt, tasks: libvirt_restart.yml}
   when: blixard_qemu_conf_written is changed and not ansible_check_mode

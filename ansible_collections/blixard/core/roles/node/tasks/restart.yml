@@ -1,6 +1,6 @@
 ---
-# A node that has just restarted may still be reconnecting. After the last attempt the restart
-# proceeds, because it may be what repairs the cluster.
+# Where the lock has not checked the quorum, as with blixard_without_majority, a node that has just
+# restarted still gets time to reconnect.
 - name: Wait until the quorum does not depend on this node
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]

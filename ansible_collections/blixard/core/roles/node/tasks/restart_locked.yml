@@ -6,7 +6,7 @@
         name: blixard.core.maintenance_lock
       vars:
         blixard_lock_reason: restart of blixardd
-        blixard_lock_quorum: ignore # restart.yml waits for the quorum, and explains why it goes ahead without one
+        blixard_lock_quorum: "{{ 'ignore' if blixard_without_majority | bool else 'keep_if_possible' }}"
 
     - name: Restart the daemon
       ansible.builtin.import_tasks: restart.yml
