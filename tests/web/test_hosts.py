@@ -104,6 +104,11 @@ def test_host_is_cordoned_and_uncordoned_with_the_keyboard(ui: Ui, cluster: WebC
     expect(row(page, "Hosts", "n1")).to_contain_text("Cordoned")
     expect(menu).to_be_focused()
 
+    cluster.client.cordon_node("n1", admitted_vms=["test2", "test1"])
+    navigate(page, "/hosts/n1")
+    expect(page.get_by_text("VMs that the cordon admits: test1, test2")).to_be_visible()
+    navigate(page, "/hosts")
+
     choose(page, "Actions for n1", "Uncordon")
     confirm(change(page, "host.uncordon"))
     expect(row(page, "Hosts", "n1")).to_contain_text("Active")

@@ -104,12 +104,14 @@ function Maintenance({ node }) {
   );
   if (node.state === "active") return null;
   const reason = node.reason && html`<p>Reason: <bdi>${node.reason}</bdi></p>`;
+  const admitted = node.admitted_vms?.join(", ");
+  const exemptions = admitted && html`<p>VMs that the cordon admits: ${admitted}</p>`;
   if (node.state === "draining") {
     const steps = drain?.steps ?? [];
     const done = steps.filter((step) => step.state === "done").length;
     const details = drain && html`<${Button} small href=${href("operations", drain.id)}>Show the drain<//>`;
     return html`<${Notice} tone="info" title=${`${node.name} is being drained`} actions=${details}>
-      ${reason}
+      ${reason}${exemptions}
       <${Progress} label="Drain" value=${done} max=${steps.length} text=${`${done} of ${count(steps.length, "VM")} migrated`} />
     <//>`;
   }
@@ -120,7 +122,9 @@ function Maintenance({ node }) {
     node.state === "drained"
       ? html`<${ShutdownAdvice} name=${node.name} isOff=${node.silent_since_ms > 0} />`
       : "The host accepts no new VMs and starts none. Running VMs keep running.";
-  return html`<${Notice} tone="warn" title=${`${node.name} is ${node.state}`} actions=${actions}><p>${meaning}</p>${reason}<//>`;
+  return html`<${Notice} tone="warn" title=${`${node.name} is ${node.state}`} actions=${actions}>
+    <p>${meaning}</p>${reason}${exemptions}
+  <//>`;
 }
 
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">, vms: Schema<"VmSummary">[]}} props */
