@@ -28,6 +28,7 @@ from blixard.services.base.call import Call
 from blixard.services.base.generated_values import with_generated_values
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ownership import check_owner
+from blixard.services.base.reserved_names import check_reserved_names
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
 from blixard.services.base.revisions import check_revision
 from blixard.state import feature_levels
@@ -272,6 +273,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
             with_generated_values(body, self.node_ctx.secrets, self.node_ctx.random)
         )
         self.authorizer.authorize_command(self.node_ctx, self.call, body)
+        if self.call.principal.tenants:
+            check_reserved_names(state, body)
         return c.Command(
             level=state.level,
             at_ms=self.node_ctx.now_ms(),

@@ -12,10 +12,13 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.image import Placing
+from blixard.model.replicated.commands import ChangeVm
+from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, Kind, ResourceKind
 from blixard.security.identity import local
 from blixard.services.base.call import Call
+from blixard.services.base.reserved_names import check_reserved_names
 from blixard.services.base.resources import call_resources, named_records
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
@@ -339,6 +342,32 @@ async def test_name_used_by_another_tenant_is_refused_without_details(node: InPr
         assert refusal[:2] == (Code.ALREADY_EXISTS, expected)
     again = r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))
     assert "VM mine already exists" in (await refused(node, "VmService/CreateVm", again, **ACME))[1]
+
+
+@pytest.mark.parametrize("name", ["admitted", "blixard-verify-0123abcd-2"])
+async def test_tenant_cannot_take_the_name_of_a_test_guest(node: InProcessNode, name: str) -> None:
+    if name == "admitted":
+        cordon = r.CordonNodeRequest(name="n1", admitted_vms=(name,))
+        await node.call("NodeService/CordonNode", cordon)
+    spec = VmSpec(name=name, image="tiny")
+    for key, request in (
+        ("CreateVm", r.CreateVmRequest(spec=spec)),
+        ("ApplyVm", r.ApplyVmRequest(spec=spec, dry_run=True)),
+    ):
+        assert "is reserved" in (await refused(node, f"VmService/{key}", request, **ACME))[1]
+    for body in (
+        ChangeVm(uuid="u", expect_revision=1, spec=spec, new_name=name),
+        UndeleteVm(uuid="u", expect_revision=1, name=name),
+    ):
+        with pytest.raises(BlixardError, match="is reserved"):
+            check_reserved_names(node.state, body)
+    await node.call("VmService/CreateVm", r.CreateVmRequest(spec=spec, tenant="acme"))
+    assert node.vm(name).owner == "acme"
+
+
+async def test_tenant_cannot_take_the_name_of_the_test_image(node: InProcessNode) -> None:
+    with pytest.raises(BlixardError, match="is reserved"):
+        await node.upload(b"new" * 400, name="blixard-verify-0123abcd", **ACME)
 
 
 def test_empty_request_names_no_records() -> None:
