@@ -18,6 +18,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import paced
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
@@ -116,7 +117,7 @@ class Replicator:
         self._flush_requests = 0
         self._flush_waiters: list[tuple[int, asyncio.Event]] = []
         self._task = spawn_restarting(
-            self._run, name=f"replication of {uuid}", on_failure=on_failure
+            lambda: paced(self._run()), name=f"replication of {uuid}", on_failure=on_failure
         )
 
     def wake(self) -> None:

@@ -15,6 +15,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import paced
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Observation
@@ -121,7 +122,10 @@ class VmWorker:
             uuid, ports, admission, self._reporter.report, lambda: self._closing
         )
         self._on_failure = on_failure
-        self._task = spawn_restarting(self._run, name=f"worker of VM {uuid}", on_failure=on_failure)
+        # Paced, because a resynchronization or a failover wakes hundreds of workers at once.
+        self._task = spawn_restarting(
+            lambda: paced(self._run()), name=f"worker of VM {uuid}", on_failure=on_failure
+        )
 
     def wake(self, *, urgent: bool = False) -> None:
         """Wake the worker. With `urgent`, wake it even while it is waiting to retry."""

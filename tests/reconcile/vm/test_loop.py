@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections.abc import AsyncIterator
 
 import pytest
 from msgspec.structs import replace
 
+from blixard.aiokit import pacing
 from blixard.aiokit.watermark import Watermark
 from blixard.hypervisor.contract.backend import Domain, DomainState, Event
 from blixard.model.errors import BlixardError, Code
@@ -16,7 +16,7 @@ from blixard.model.replicated.records import VmReport
 from blixard.model.vm import DesiredState, VmState, WaitCondition
 from blixard.reconcile.ports import WORKER_CONCURRENCY
 from blixard.reconcile.vm import loop
-from blixard.reconcile.vm.worker import VmWorker
+from blixard.reconcile.vm.worker import NextRound, VmWorker
 from tests.support.clusters.in_process_node import InProcessNode
 
 W = WaitCondition
@@ -47,13 +47,31 @@ async def wait_idle(node: InProcessNode) -> int:
 
 def is_sleeping(worker: VmWorker) -> bool:
     """Return whether a worker is idle, and not, for example, waiting on a slow report."""
-    names = []
-    for task in asyncio.all_tasks():  # the supervising task and its child have the same name
-        coroutine: object = task.get_coro() if task.get_name() == worker._task.get_name() else None
-        while inspect.iscoroutine(coroutine):
-            names.append(coroutine.cr_code.co_name)
-            coroutine = coroutine.cr_await
-    return "_sleep" in names
+    return bool(worker._wakeup._waiters) and not worker._wakeup.is_set()
+
+
+async def test_workers_that_wake_together_leave_the_loop_to_other_tasks(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in "abcd":
+        await node.apply(name, image="tiny", state=STOPPED, memory_mib=64)
+        await wait_settled(node, VmState.STOPPED, name)
+    await wait_idle(node)
+    iteration, rounds = 0, list[int]()
+
+    async def run_round(*_: object) -> NextRound:
+        rounds.append(iteration)
+        return NextRound()
+
+    # Each round takes a second on this clock, and so uses up its time slice.
+    monkeypatch.setattr(pacing, "running_clock", lambda: rounds.__len__)
+    monkeypatch.setattr(VmWorker, "_run_round", run_round)
+    assert node.runtime.vm_loops is not None
+    node.runtime.vm_loops._vms._wake_all()
+    while len(rounds) < 4:
+        iteration += 1
+        await asyncio.sleep(0)
+    assert len(set(rounds)) == 4
 
 
 async def test_external_changes_to_a_guest_are_reported(node: InProcessNode) -> None:
