@@ -1,8 +1,8 @@
 """Builds the upload for `import_vm`.
 
-An archive from `export_vm` is sent unchanged. A description from another hypervisor (an OVF file, a
-Proxmox configuration or a libvirt domain XML) is packed with the VM's parts: its disks, UEFI
-variables and TPM state. A manifest is the checksum list (``.mf``) of an OVF file.
+A description from another hypervisor (an OVF file, a Proxmox configuration or a libvirt domain XML)
+is packed with the VM's parts: its disks, UEFI variables and TPM state. A manifest is the checksum
+list (``.mf``) of an OVF file. An uncompressed archive is sent without its zeros.
 """
 
 from __future__ import annotations
@@ -20,10 +20,12 @@ from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
 from blixard.foreign_vms import detect, sparse_upload, tar_headers, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
-from blixard.model.errors import BlixardError, invalid
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.formats import vm_archive
 
 _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", ".img"})
+_UNKNOWN_ENCODING = ("is not a tar archive", "is no tar archive")
+"""How versions up to 0.17.0 refuse a sparse body. Their error has no reason."""
 
 
 class _Source(NamedTuple):
@@ -64,7 +66,7 @@ class Packing:
 class SparsePacking:
     """An upload body without zeros. `plain` is the same body for a daemon of an older version."""
 
-    def __init__(self, plain: Packing) -> None:
+    def __init__(self, plain: Body) -> None:
         self.plain = plain
 
     async def __call__(self) -> AsyncIterator[bytes]:
@@ -103,7 +105,8 @@ async def body_of(
             members = _archive_members(content)
             ovf_files = _members_with_suffix(members, ".ovf")
             if not ovf_files:
-                return (_verified_export_head(members) if dry_run else None) or plain
+                head = _verified_export_head(members) if dry_run else None
+                return head or SparsePacking(plain)
             source = _source_from_archive(path, ovf_files[0], members, root_disk)
         elif path.suffix.lower() in _DISK_SUFFIXES:
             raise invalid("path", f"{path} is a disk, not a VM: {detect.BARE_DISK_REMEDY}")
@@ -123,8 +126,8 @@ async def body_of(
 
 def fallback_body(body: Body, error: BlixardError) -> Body | None:
     """Return the body for a second attempt, if the daemon does not know the encoding of `body`."""
-    if isinstance(body, SparsePacking) and sparse_upload.is_unsupported(error):
-        return body.plain
+    if isinstance(body, SparsePacking) and error.code is Code.INVALID_ARGUMENT:
+        return body.plain if any(text in error.message for text in _UNKNOWN_ENCODING) else None
     return None
 
 

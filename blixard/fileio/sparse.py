@@ -1,4 +1,7 @@
-"""Reads and writes sparse files, in which blocks of zeros (holes) use no disk space."""
+"""Reads and writes sparse files, in which blocks of zeros (holes) use no disk space.
+
+`scripts/write-generated` copies this module into the Ansible collection.
+"""
 
 from __future__ import annotations
 

@@ -87,7 +87,9 @@ class ArchiveReader:
         expanded = bytearray()
         while await self.peek(1):
             header = await self._read_exactly(sparse_upload.HEADER.size, "a sparse record")
-            zero_count, data_count = sparse_upload.read_header(header)
+            zero_count, data_count = sparse_upload.HEADER.unpack(header)
+            if not 0 < zero_count + data_count <= sparse_upload.RECORD_BYTES_MAX:
+                raise refused("is damaged: a sparse record has an invalid length")
             expanded += bytes(zero_count)
             expanded += await self._read_exactly(data_count, "a sparse record")
             # One received part can stand for gigabytes, which must not hold up the event loop.

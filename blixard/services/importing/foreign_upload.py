@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from blixard.aiokit.blocking import in_thread
-from blixard.foreign_vms import detect, sparse_upload, tar_headers, upload
+from blixard.foreign_vms import detect, sparse_upload, tar_headers
 from blixard.foreign_vms.machine import sanitize
 from blixard.images.formats import containers
 from blixard.images.formats.containers import SourceFormat
@@ -55,10 +55,9 @@ async def open_archive(
     reader = ArchiveReader(body)
     if await reader.peek(len(sparse_upload.MAGIC)) == sparse_upload.MAGIC:
         reader = ArchiveReader(reader.expand_sparse())
-        prefix = await reader.peek(_PREFIX_BYTES)
-        # Any other archive would be expanded into a temporary file before the quota is checked.
-        if tar_headers.first_member_name(prefix[: vm_archive.BLOCK_BYTES]) != upload.DESCRIPTION:
-            raise refused(f"is sparse, and so must begin with {upload.DESCRIPTION}")
+        # The limits of decompression grow with the input's size, which omitted zeros would inflate.
+        if tar_headers.first_member_name(await reader.peek(vm_archive.BLOCK_BYTES)) is None:
+            raise refused("is sparse, and so must contain an uncompressed tar archive")
     start = await reader.peek(vm_archive.BLOCK_BYTES)
     form = _detect_format(start)
     if form not in _PACKED_FORMATS and _is_export(start):

@@ -116,10 +116,11 @@ class Client:
 
         return self._run(_at_most_once(attempt) if once else attempt, TRANSFER_SECONDS)
 
-    def upload(self, method, request, path, size, offset=0, idle_timeout=UPLOAD_IDLE_TIMEOUT_SECONDS):
+    def upload(self, method, request, path, size, offset=0, idle_timeout=UPLOAD_IDLE_TIMEOUT_SECONDS, sparse=False):
         """Send `request` and the file `path` of `size` bytes, starting at `offset`. Return the reply.
 
         :param idle_timeout: idle timeout in seconds.
+        :param sparse: omit the zeros, which only ImportVm supports.
         :raises ApiError: as `call` does, or with field ``path`` if the file changed during the upload.
         """
         target = "{0}?request={1}".format(method, quote(json.dumps(request), safe=""))
@@ -128,7 +129,7 @@ class Client:
             headers.pop("Blixard-Timeout")
             headers["Content-Type"] = "application/octet-stream"
             set_timeout(connection, max(self.timeout, idle_timeout))
-            response = upload(connection, "/v1/" + target, headers, path, size, offset)
+            response = upload(connection, "/v1/" + target, headers, path, size, offset, sparse)
             try:
                 return _read_reply(response, endpoint)
             finally:

@@ -14,6 +14,7 @@ import select
 import socket
 import ssl
 import sys
+from itertools import chain
 
 from ansible_collections.blixard.core.plugins.module_utils._address import AddressError, read_all
 from ansible_collections.blixard.core.plugins.module_utils._errors import (
@@ -21,6 +22,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import (
     from_tls,
     from_unix,
 )
+from ansible_collections.blixard.core.plugins.module_utils._sparse_upload import MAGIC, encode
 from ansible_collections.blixard.core.plugins.module_utils._ssh import SshConnection
 
 SUPPORTED_SCHEMES = ("unix", "https", "ssh")
@@ -130,25 +132,32 @@ def set_timeout(connection, seconds):
         connection.sock.settimeout(seconds)
 
 
-def upload(connection, target, headers, path, size, offset=0):
+def upload(connection, target, headers, path, size, offset=0, sparse=False):
     """POST the bytes from `offset` to `size` of the file `path`, and return the unread response.
 
     The server checks the request before the body is sent. After a rejection the connection cannot be reused, because
     the server may or may not still expect the body.
 
+    :param sparse: omit the zeros, in the encoding of `_sparse_upload`.
     :raises ApiError: failed_precondition if the file is shorter than `size`.
     """
     connection.putrequest("POST", target)
     for name, value in headers.items():
         connection.putheader(name, value)
-    connection.putheader("Content-Length", str(size - offset))
+    parts = _read_file(path, size, offset)
+    if sparse:
+        connection.putheader("Transfer-Encoding", "chunked")
+        parts = _chunked(chain([MAGIC], map(encode, parts)))
+    else:
+        connection.putheader("Content-Length", str(size - offset))
     connection.putheader("Expect", "100-continue")
     connection.endheaders()
     refusal = _early_response(connection.sock)
     if refusal is not None:
         return refusal
     try:
-        _send_file(connection, path, size, offset)
+        for part in parts:
+            connection.send(part)
     except (BrokenPipeError, ConnectionResetError) as error:
         try:  # the server may have sent an error before it closed the connection
             return connection.getresponse()
@@ -157,7 +166,12 @@ def upload(connection, target, headers, path, size, offset=0):
     return connection.getresponse()
 
 
-def _send_file(connection, path, size, offset):
+def _chunked(parts):
+    for part in chain(parts, [b""]):  # an empty chunk ends the body
+        yield b"%x\r\n%s\r\n" % (len(part), part)
+
+
+def _read_file(path, size, offset):
     left = size - offset
     with open(path, "rb") as source:
         source.seek(offset)
@@ -166,7 +180,7 @@ def _send_file(connection, path, size, offset):
             if not data:
                 message = "{0} was truncated during the upload".format(path)
                 raise ApiError("failed_precondition", message, field="path")
-            connection.send(data)
+            yield data
             left -= len(data)
 
 

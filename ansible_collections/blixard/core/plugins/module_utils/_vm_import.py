@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import tarfile
 from typing import Callable
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
@@ -18,6 +19,9 @@ from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait
 
 IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The node sends nothing while it syncs and inspects the disk."""
+SPARSE_UPLOAD_LEVEL = 22
+ZERO_BYTES_PER_SECOND_MIN = 20 << 20
+"""The socket buffers can hold all zeros of a sparse upload, which the node then hashes in silence."""
 
 
 def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
@@ -28,7 +32,7 @@ def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
 
     def make() -> dict:
         size = file_size(params["path"])
-        return {} if check_mode else client.upload("VmService/ImportVm", request, params["path"], size)
+        return {} if check_mode else _upload(client, request, params["path"], size)
 
     return _create_if_missing(client, params, check_mode, {"archive": params["path"]}, make)
 
@@ -61,6 +65,28 @@ def list_domains(client: Client, params: dict) -> dict:
     found = client.call("VmService/ListForeignDomains", {})["domains"]
     found = [domain for domain in found if params["name"] in (None, domain["name"])]
     return {"changed": False, "domains": found, "msg": format_count(len(found), "domain")}
+
+
+def _upload(client: Client, request: dict, path: str, size: int) -> dict:
+    sparse = _is_uncompressed_tar(path) and _accepts_sparse_uploads(client)
+    idle_timeout = IDLE_TIMEOUT_SECONDS + (size / ZERO_BYTES_PER_SECOND_MIN if sparse else 0)
+    return client.upload("VmService/ImportVm", request, path, size, idle_timeout=idle_timeout, sparse=sparse)
+
+
+def _is_uncompressed_tar(path: str) -> bool:
+    try:
+        with tarfile.open(path, "r:") as archive:
+            return archive.next() is not None
+    except tarfile.TarError:
+        return False
+
+
+def _accepts_sparse_uploads(client: Client) -> bool:
+    """Ask in advance, because this client reads no refusal while it sends a body."""
+    try:
+        return client.call("MemberService/ListMembers", {}).get("level", 0) >= SPARSE_UPLOAD_LEVEL
+    except ApiError:  # a policy can permit the import, and forbid this call
+        return False
 
 
 def _find_domain(client: Client, name: str) -> dict | None:
