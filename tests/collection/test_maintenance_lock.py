@@ -6,7 +6,7 @@ import asyncio
 import json
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils import _maintenance_lock
-from ansible_collections.blixard.core.tests.unit.api_server import ApiServer
+from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, error, reply
 from blixard.client.aio import AsyncClient
 from blixard.model.replicated.members import MemberRole
 from tests.collection import test_rolling_migration_live as live
@@ -113,6 +113,25 @@ def test_older_daemons_without_a_quorum_can_be_repaired(
     assert "no quorum" in result_of("maintenance_lock", skip_if=["no_quorum"], **task)["msg"]
 
 
+@pytest.mark.parametrize("names", [NAMES[:1], NAMES[:2]], ids=len)
+def test_small_cluster_cannot_keep_its_quorum(api: ApiServer, names: Sequence[str]) -> None:
+    SmallCluster(api, *names)
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node1"]}
+    assert "add voters" in result_of("maintenance_lock", fails=True, **task)["msg"]
+    result_of("maintenance_lock", quorum="keep_if_possible", **task)
+
+
+def test_outage_during_another_owners_maintenance_permits_no_repair(
+    api: ApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_maintenance_lock, "ELECTION_SECONDS", 0)
+    api.script(_maintenance_lock.MEMBERS, reply({"members": [], "level": 22}))
+    api.script(_maintenance_lock.GET, reply({"lock": {"owner": "bob", "ttl_seconds": 0}}))
+    api.script(_maintenance_lock.ACQUIRE, error("deadline_exceeded", "no quorum", status=504))
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "skip_if": ["no_quorum"]}
+    assert "no quorum" in result_of("maintenance_lock", fails=True, **task)["msg"]
+
+
 def test_only_a_late_renewal_proves_a_live_owner() -> None:
     rival = _maintenance_lock.Rival()
     for now in (0, 5, 10, 15):
@@ -198,9 +217,9 @@ async def test_only_voter_reboots_with_consent(cluster: Cluster, hosts: Hosts) -
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("has_quorum", [True, False])
+@pytest.mark.parametrize("outcome", ["rebooted", "lose its quorum", "Ceph does not allow"])
 async def test_controller_asks_again_before_its_own_reboot(
-    cluster: Cluster, hosts: Hosts, has_quorum: bool
+    cluster: Cluster, hosts: Hosts, outcome: str
 ) -> None:
     delay, log = hosts.root / "delay", hosts.root / "log"
     os.mkfifo(delay)
@@ -208,6 +227,7 @@ async def test_controller_asks_again_before_its_own_reboot(
     for name, script in (
         ("sleep", f'[ "$1" != 60 ] || cat {delay}'),
         ("logger", f'echo "$@" >{log}'),
+        ("ceph", f"[ ! -e {hosts.root}/degraded ] || exit 16"),
     ):
         (hosts.root / name).write_text(f"#!/bin/sh\n{script}\n")
         (hosts.root / name).chmod(0o755)
@@ -216,6 +236,9 @@ async def test_controller_asks_again_before_its_own_reboot(
         hosts.run,
         "--limit=node2",
         blixard_steering_host="node2",
+        blixard_checks_ceph=True,
+        blixard_ceph_daemons=["osd.1"],
+        blixard_ceph_command=str(hosts.root / "ceph"),
         blixard_reboot_command=f"echo rebooted >{log}",
         blixard_host_environment={
             "PATH": f"{hosts.root}:{PROGRAMS}:/usr/bin:/bin",
@@ -223,11 +246,13 @@ async def test_controller_asks_again_before_its_own_reboot(
         },
     )
     assert code == 0, output
-    if not has_quorum:
+    if "quorum" in outcome:
         await cluster.stop_host("node3")
+    elif "Ceph" in outcome:
+        (hosts.root / "degraded").touch()
     await asyncio.to_thread(delay.write_text, "")
     await asyncio.to_thread(wait_until, log.read_text, "the host has decided", TIMEOUT_S)
-    assert ("rebooted" if has_quorum else "would lose its quorum") in log.read_text()
+    assert outcome in log.read_text()
     assert owner_of(cluster)
 
 

@@ -49,3 +49,9 @@ def test_only_consent_lets_the_host_stop(
     assert (tmp_path / "calls").read_text() == "mon ok-to-stop a\nosd ok-to-stop 1 2\n"
     assert bool(result.returncode) == bool(status) == ("why" in result.stdout)
     assert message in result.stdout
+
+
+def test_consent_for_the_osds_does_not_hide_a_refusal_for_the_monitor(tmp_path: Path) -> None:
+    (tmp_path / "ceph").write_text("[ $1 = osd ] || exit 16")
+    command = ["sh", str(ROLE / "files/ceph_may_stop.sh"), "0", "sh ceph", "osd.1", "mon.a"]
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == 1
