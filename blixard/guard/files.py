@@ -11,6 +11,7 @@ Unlike a connection, the files outlive a restart of either program.
 from __future__ import annotations
 
 import time
+from functools import lru_cache
 from pathlib import Path
 
 from blixard.guard import messages
@@ -28,6 +29,8 @@ class GuardFiles:
     def __init__(self, run_dir: Path, boot_id: str) -> None:
         self._directory = run_dir / "guard"
         self._boot_id = boot_id
+        # The instructions list every armed VM, and are read far more often than they change.
+        self._decode_instructions = lru_cache(maxsize=1)(messages.decode_instructions)
 
     def read_instructions(self) -> Instructions:
         """Return the instructions.
@@ -36,7 +39,7 @@ class GuardFiles:
         :raises ValueError: if the file is malformed.
         """
         text = (self._directory / "instructions").read_text(encoding="utf-8")
-        return messages.decode_instructions(text, self._boot_id)
+        return self._decode_instructions(text, self._boot_id)
 
     def write_instructions(self, instructions: Instructions) -> None:
         """Replace the instructions atomically. Raises OSError."""

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
+from operator import attrgetter
 from typing import Any
 
 import structlog
@@ -112,7 +113,8 @@ class ScheduleLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        async for _ in self._ports.watch(lambda: (state(),) if state().schedules else ()):
+        inputs = attrgetter("schedules", "runs", "vms", "restore_pause")
+        async for _ in self._ports.watch(lambda: inputs(state()) if state().schedules else ()):
             if state().schedules:
                 self._wakeup.set()
 

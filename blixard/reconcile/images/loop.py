@@ -48,6 +48,8 @@ RETRY_SECONDS = (2.0, 10.0, 60.0, 300.0)
 """How long to wait before retrying an image after the first failure, the second, and so on."""
 DEBOUNCE_SECONDS = 0.1
 """The pause after a change, so that a burst of changes causes one pass."""
+DEBOUNCE_SECONDS_PER_VM = 0.001
+"""Lengthens that pause in a cluster with pools, where a pass reads the VMs of all nodes."""
 FETCH_CONCURRENCY = 2
 """The maximum number of concurrent fetches of images that no VM is waiting for."""
 
@@ -91,7 +93,9 @@ class ImageLoop:
     async def _watch_state(self) -> None:
         async for _ in self._watch(lambda: _decision_inputs(self._ports.state(), self._ports.node)):
             self._wakeup.set()
-            await asyncio.sleep(DEBOUNCE_SECONDS)
+            state = self._ports.state()
+            vms = len(state.vms) if state.pools else 0
+            await asyncio.sleep(max(DEBOUNCE_SECONDS, vms * DEBOUNCE_SECONDS_PER_VM))
 
     async def _run(self) -> None:
         while True:

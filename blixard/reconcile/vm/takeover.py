@@ -75,9 +75,10 @@ class FailoverFiles:
 
     async def save(self, vm: VmRecord, pool: str, *, is_periodic: bool = False) -> None:
         """Update a VM's copies in a pool, if the pool is shared."""
-        ports, files = self._ports, self._ports.files(vm.uuid)
-        if not is_shared(ports.state(), pool):
+        ports = self._ports
+        if not (_has_boot_state(vm) or vm.kept_snapshots) or not is_shared(ports.state(), pool):
             return
+        files = ports.files(vm.uuid)
         disk = str(ports.pools.paths.disk(root_disk(vm), pool))
         # The periodic save skips a paused guest. Such a guest changes nothing, and after a live
         # migration its files are outdated until the guest resumes.
