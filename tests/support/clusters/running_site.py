@@ -105,6 +105,13 @@ async def _create_resources(client: AsyncClient, template: ClusterState, root: P
         ignore=is_unavailable,
         poll_seconds=1,
     )
+    await until(
+        client.ha_status,
+        "all nodes have reported their guard",
+        holds=lambda status: not any(node.message for node in status.nodes),
+        ignore=is_unavailable,
+        poll_seconds=1,
+    )
 
 
 async def _create_vms(client: AsyncClient, records: Iterator[VmRecord]) -> None:
