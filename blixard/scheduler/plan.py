@@ -21,10 +21,12 @@ from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
 from blixard.scheduler.vm.labels import with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of
 from blixard.state.placement.cordons import cordon_blocker
-from blixard.state.vm.clones import change_blocker, pending_clone_blocker
+from blixard.state.vm.clones import change_blocker
 
 
 def plan_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
@@ -104,7 +106,7 @@ def _check_no_disk_copy(state: ClusterState, body: c.Body | None) -> None:
     reason = (
         change_blocker(state, vm, body)
         if isinstance(body, c.ChangeVm)
-        else pending_clone_blocker(state, vm)
+        else vm_activities.blocker(state, vm, Action.DELETE, ignoring=CHECKED_FIRST)
     )
     if reason:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name", retry_after=1.0)

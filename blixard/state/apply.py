@@ -20,6 +20,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.state import pool_requests
 from blixard.state.access import quotas
+from blixard.state.activities import early_checks
 from blixard.state.backup import drills, live_copies
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
@@ -85,6 +86,7 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
             quotas.check(state, command.body, command.level)
         if command.level >= c.PLACEMENT_LEVEL:
             cordons.check(state, command.body)
+        early_checks.check(state, command)
         if command.level >= DRILLS_LEVEL:
             drills.check(state, command.body)
         if command.level >= LIVE_COPY_LEVEL:

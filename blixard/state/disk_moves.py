@@ -16,16 +16,14 @@ from blixard.model.pool import DEFAULT_POOL, DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import BeginDiskMove, DiskRef, EndDiskMove, ForgetObsoleteDisk
 from blixard.model.replicated.records import VmRecord
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks
 from blixard.state.pools.capabilities import pool_that_drops_snapshots
 from blixard.state.pools.disks import StoredDisk
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, permits
-from blixard.state.vm.snapshots import snapshot_work_blocker
-from blixard.state.vm.streaming import streaming_blocker
-from blixard.state.vm.verification import is_verifying
 
 RuleResult = tuple[ClusterState, str]
 MoveCommand = BeginDiskMove | EndDiskMove | ForgetObsoleteDisk
@@ -50,8 +48,13 @@ def move_blocker(state: ClusterState, disk: StoredDisk, vm: VmRecord | None) -> 
         return "the volume is being created or resized"
     if reason := disks.access_blocker(state, [disk.location.pool, disk.requested_pool], disk.node):
         return reason
-    if vm is not None and is_verifying(vm):  # A move would lose the record of the guest's writes.
-        return "the disks are being verified after a failover"
+    # A move would lose the verification's record of the guest's writes.
+    if vm and (
+        reason := vm_activities.wait_reason(
+            state, vm, Action.MOVE_DISK, only=[Activity.VERIFICATION]
+        )
+    ):
+        return reason
     if vm is not None and vm.kept_snapshots and (pool := pool_that_drops_snapshots(state, disk)):
         return f"the VM has snapshots, which cannot move into or out of pool {pool}: delete them"
     return "" if vm is None else _vm_blocker(state, vm)
@@ -62,14 +65,9 @@ def _vm_blocker(state: ClusterState, vm: VmRecord) -> str:
         return "the VM has snapshots, which cannot move: delete them"
     if vm.report.saved is True:
         return "the VM has saved memory: start the VM"
-    if vm.detaching is not UNSET or not vm.settled or vm.clone_of is not UNSET:
+    if vm.detaching is not UNSET or not vm.settled:
         return "another change of the VM is in progress"
-    return (
-        permits.busy_message(state, vm)
-        or clones.pending_clone_blocker(state, vm)
-        or streaming_blocker(vm)
-        or snapshot_work_blocker(vm)
-    )
+    return vm_activities.wait_reason(state, vm, Action.MOVE_DISK)
 
 
 def begin(state: ClusterState, command: c.Command, body: BeginDiskMove) -> RuleResult:

@@ -39,6 +39,8 @@ from blixard.model.vm_recovery import (
 )
 from blixard.state import disk_moves as moves
 from blixard.state import notifications
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
 from blixard.state.indexes import node_load
@@ -130,15 +132,23 @@ def can_delete_elsewhere(state: ClusterState, vm: VmRecord) -> bool:
 
 def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
     """Return why the VM cannot fail over to any replica now, or '' if it can."""
-    if vm.deleting and not (host_is_off and can_delete_elsewhere(state, vm)):
-        return f"VM {vm.name} is being deleted"
-    if vm.live_copy:
-        return (
-            f"only node {vm.node} has the disks of VM {vm.name}, because its live "
-            f"{vm.live_copy.status.kind} has not finished: bring the node back, or restore a backup"
-        )
-    if vm.moving is not UNSET and not host_is_off:
-        return permits.busy_message(state, vm)
+    action = Action.FAIL_OVER_FENCED if host_is_off else Action.FAIL_OVER
+    return departure_blocker(state, vm, action, host_is_off=host_is_off)
+
+
+def departure_blocker(
+    state: ClusterState,
+    vm: VmRecord,
+    action: Action,
+    *,
+    host_is_off: bool,
+    ignoring: Collection[Activity] = (),
+) -> str:
+    """Return why the VM cannot leave its node for another copy of its disks, or ''."""
+    if host_is_off and can_delete_elsewhere(state, vm):
+        ignoring = (*ignoring, Activity.DELETION)
+    if reason := vm_activities.blocker(state, vm, action, ignoring=ignoring):
+        return reason
     if vm.location.is_shared and not host_is_off:
         return (
             f"the disks of VM {vm.name} are on a shared pool, and node {vm.node} could still write "
@@ -402,14 +412,6 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
         replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1
     )
     return vm_table.put(state, new), vm.uuid
-
-
-def volume_awaits_replica(state: ClusterState, node: str, volume: str) -> bool:
-    """Return whether a volume on the node is waiting for a failover to provide its file."""
-    vm = state.vm_by_volume(volume)
-    if vm is None or vm.node != node or not vm.recovering:
-        return False
-    return any(disk.volume == volume for disk in vm.spec.disks)
 
 
 def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> tuple[str, ...]:

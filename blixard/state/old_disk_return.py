@@ -17,6 +17,8 @@ from blixard.model.vm import Power
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
 from blixard.model.volume import MIB
 from blixard.state import failover, notifications
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CLONE_SOURCES, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
@@ -76,12 +78,15 @@ def return_blocker(
     if old_disk.node not in state.nodes:
         return f"node {old_disk.node} has left the cluster: join that node again first"
     is_fenced = host_is_off or vm.is_handed_over
+    action = Action.RETURN_FENCED if host_is_off else Action.RETURN
+    # These activities matter only while the guest has yet to be ended.
+    later = (Activity.HANDOVER, Activity.RESTORE, Activity.DISK_MOVE, *CLONE_SOURCES)
     return (
         unreachable_reason(state, old_disk.node)
         or old_disks.old_files_blocker(state, vm, old_disk.node)
         or _content_blocker(state, vm, old_disk)
-        or failover.failover_blocker(state, vm, host_is_off=host_is_off)
-        or ("" if is_fenced else handover.busy_reason(state, vm))
+        or failover.departure_blocker(state, vm, action, host_is_off=host_is_off, ignoring=later)
+        or ("" if is_fenced else handover.busy_reason(state, vm, action))
     )
 
 
@@ -155,7 +160,8 @@ def transfer(
     )
     report = replace(new.report, message=f"returning to old disk {old_disk.id}")
     # The old disk supersedes any restored or blank disk that the former node had yet to install.
-    new = replace(new, restoring=UNSET, root_disk_created=UNSET, firmware_state=without_losses(vm))
+    new = vm_activities.after_leaving_disks(new)
+    new = replace(new, root_disk_created=UNSET, firmware_state=without_losses(vm))
     return vm_table.put(state, replace(new, recovery=recovery, report=report))
 
 

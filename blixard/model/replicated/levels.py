@@ -165,3 +165,5 @@ CPU_MODELS_LEVEL = 19
 """Feature level from which nodes report their usable CPU models, and a VM can select a model."""
 BACKGROUND_VERIFICATION_LEVEL = 19
 """Feature level from which a promoted replica can be verified after the guest has started."""
+ACTIVITIES_LEVEL = 22
+"""Feature level from which the rules know that a live copy has partial disks and can be undone."""

@@ -46,6 +46,8 @@ from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.state.activities import node_activities, vm_activities
+from blixard.state.activities.kinds import REMOTE_READS, Action, NodeAction
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
 from blixard.state.vm.firmware_state import (
@@ -53,7 +55,6 @@ from blixard.state.vm.firmware_state import (
     require_firmware,
 )
 from blixard.state.vm.lost_disks import require_no_loss, require_recorded_volumes
-from blixard.state.vm.streaming import streaming_blocker
 
 _log = structlog.get_logger(__name__)
 
@@ -139,7 +140,9 @@ async def _wait_for_local_image(ports: BackupPorts, uuid: str) -> None:
     """
     async for _ in ports.watch():
         vm = ports.state().vms.get(uuid)
-        if vm is None or vm.deleting or vm.node != ports.node or not streaming_blocker(vm):
+        if vm is None or vm.deleting or vm.node != ports.node:
+            return
+        if not vm_activities.wait_reason(ports.state(), vm, Action.BACK_UP, only=REMOTE_READS):
             return
 
 
@@ -157,7 +160,8 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
         # Pruning marks unused pack files as retired, but deletes them only after the backups that
         # were running at that time have ended. This backup may be one of those, so prune again.
         # A schedule does that once, after its last backup.
-        if retired_packs and not backup.schedule and not ports.state().restore_pause:
+        paused = node_activities.blocker(ports.state(), ports.node, NodeAction.CLEAN_UP)
+        if retired_packs and not backup.schedule and not paused:
             await stores.prune(store, tries=1)
     except BlixardError as error:
         _log.warning(
@@ -261,11 +265,11 @@ class _BackupJob:
             await self._ports.pending_changes().wait(self._current_vm())
             vm = self._current_vm()
             require_no_loss(vm, "backed up")
-            is_created = vm.report.state is not VmState.CREATING and not streaming_blocker(vm)
+            is_created = vm.report.state is not VmState.CREATING
             state = self._ports.state()
             if reason := pools.node_blocker(state, vm, vm.node):
                 raise BlixardError(Code.UNAVAILABLE, reason)
-            if vm.moving is UNSET and is_created and pools.moving_disk(state, vm) is None:
+            if is_created and not vm_activities.wait_reason(state, vm, Action.BACK_UP):
                 return vm
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 

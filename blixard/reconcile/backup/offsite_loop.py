@@ -31,6 +31,8 @@ from blixard.reconcile.backup.offsite_run import BucketMemory, run_offsite_copy
 from blixard.reconcile.backup.operations import INTERNAL_ERROR, OperationRun, interrupted_message
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.scheduler.backup.offsite import start_ms_on
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 
 _log = structlog.get_logger(__name__)
 
@@ -82,7 +84,8 @@ class OffsiteLoop:
     def _start_if_due(self, record: OffsiteCopyRecord) -> float:
         """Start a run if one is due, and return the seconds until the next check."""
         ports, spec, run = self._ports, record.spec, record.run
-        if spec.name in self._running or ports.state().restore_pause:
+        paused = node_activities.blocker(ports.state(), ports.node, NodeAction.RUN_SCHEDULES)
+        if spec.name in self._running or paused:
             return MAX_INTERVAL_SECONDS
         if run.is_running and run.node == ports.node:
             work = self._report_interruption(record)

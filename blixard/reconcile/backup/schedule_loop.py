@@ -29,6 +29,8 @@ from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.scheduled_runs import ScheduledBackups
 from blixard.scheduler.backup.due import DueBackup, next_backups_on
 from blixard.scheduler.backup.ownership import scheduled_backup_id
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.schedules import last_run
 
 _log = structlog.get_logger(__name__)
@@ -135,7 +137,7 @@ class ScheduleLoop:
     def _start_due_backups(self) -> float:
         """Start the backups that are due, and return the seconds until the next pass."""
         ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
-        if state.restore_pause:
+        if node_activities.blocker(state, self._ports.node, NodeAction.RUN_SCHEDULES):
             return MAX_INTERVAL_SECONDS
         for vm in state.vms_on(ports.node):
             for run in state.runs.get(vm.uuid, ()):

@@ -38,6 +38,8 @@ from blixard.scheduler.backup.retention import (
     BackupSummary,
     select_retained,
 )
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.findings import awaits_drill
 from blixard.state.vm.live_copy import backups_in_use
 
@@ -115,7 +117,7 @@ class ScheduledBackups:
     async def free_space(self, schedule: ScheduleRecord, *, force: bool = False) -> None:
         """Prune the schedule's store, if backups were deleted or packs await their removal."""
         stores, store = self._ports.stores, schedule.spec.store
-        if self._ports.state().restore_pause:
+        if node_activities.blocker(self._ports.state(), self._ports.node, NodeAction.CLEAN_UP):
             return
         if not force and store not in self._unpruned:
             async with stores.open_store(store) as handle:

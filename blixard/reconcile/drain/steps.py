@@ -33,12 +33,12 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.deadlines import active_migrations, wait_message
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.migration.drain import vms_needing_step
 from blixard.state.placement.cordons import cordon_message, is_on
-from blixard.state.vm.live_copy import live_copy_blocker
-from blixard.state.vm.permits import busy_message
 
 ATTEMPTS_MAX = 3
 """A VM's step is given up after this many failed migrations."""
@@ -284,7 +284,7 @@ def begin_step(
     # Checked first, because a transient obstacle never clears while the VM's node is unreachable.
     if reason := unreachable_reason(state, vm.node):
         return Blocker(reason)
-    if reason := live_copy_blocker(vm) or busy_message(state, vm):
+    if reason := vm_activities.wait_reason(state, vm, Action.DRAIN):
         return Blocker(reason, is_transient=True)
     if step.moves:
         return _begin_migration(state, operation, step, vm, inputs.limits, active)

@@ -19,8 +19,9 @@ from blixard.reconcile.host.health_loop import data_disk_problem, is_full
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.permits import require_permit
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import disks_of
-from blixard.state.vm.permits import busy_message
 
 _log = structlog.get_logger(__name__)
 
@@ -127,7 +128,8 @@ class FullDiskLoop:
             current = ports.state().vms.get(vm.uuid)
             if current is None or current.revision != vm.revision:
                 return False
-            if busy_message(ports.state(), current) or ports.fencing.start_blocker(current):
+            busy = vm_activities.wait_reason(ports.state(), current, Action.RESUME)
+            if busy or ports.fencing.start_blocker(current):
                 return False
             require_permit(ports, vm.uuid)
             await ports.backend.resume(vm.uuid)

@@ -37,6 +37,8 @@ from blixard.reconcile.images.plan import (
     wanted_images,
 )
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes
 
@@ -134,7 +136,8 @@ class ImageLoop:
 
         def decide() -> tuple[tuple[WantedImage, ...], tuple[Eviction, ...]]:
             wanted = wanted_images(state, node, missing_ms)
-            if state.restore_pause:  # The other replicas that the state lists may be gone.
+            # The other replicas that a restored state lists may be gone.
+            if node_activities.blocker(state, self._ports.node, NodeAction.CLEAN_UP):
                 return wanted, ()
             return wanted, plan_evictions(state, node, replicas, space, wanted)
 

@@ -10,10 +10,11 @@ from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.target import advance_migration
 from blixard.scheduler.placement.replica_warnings import has_replica_on
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.vm.verification import (
     corrupt_disks,
     describe_verification,
-    is_verifying,
 )
 
 
@@ -24,7 +25,9 @@ async def wait_for_verification(
     if corrupt_disks(vm) and has_replica_on(vm, operation.target):
         await advance_migration(ports, operation, OperationState.FAILED, describe_verification(vm))
         return True
-    if not is_verifying(vm):
+    if not vm_activities.wait_reason(
+        ports.vms.state(), vm, Action.MIGRATE, only=[Activity.VERIFICATION]
+    ):
         return False
     # Each new message counts as progress, so the migration expires only if the verification stalls.
     message = f"waiting for {operation.source}: {describe_verification(vm)}"

@@ -9,12 +9,12 @@ from msgspec import UNSET
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import DAMAGED, FULL, ReplicaAdvance, StandbyRecord
 from blixard.model.vm import VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.pools.disks import node_blocker
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.permits import busy_message
-from blixard.state.vm.verification import is_verifying
 
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 """The delay after the first failure, the second, and so on; at most one replication interval."""
@@ -33,19 +33,20 @@ def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
     return now_ms - vm.recovery.at_ms < FAILOVER_START_SECONDS * 1000
 
 
+_SUSPENDING = (Activity.STREAMING, Activity.VERIFICATION)
+"""The activities that delay the updates of replicas, but not the choice of their nodes."""
+
+
 def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the VM's replication is paused.
 
     Replication pauses while the disks are being created, replaced, moved or deleted.
     """
     return (
-        vm.deleting
-        or vm.report.state is VmState.CREATING
-        or vm.clone_of is not UNSET
+        vm.report.state is VmState.CREATING
         or vm.clone_target is not UNSET
-        or vm.live_copy is not UNSET
-        or vm.reverting_to is not None
-        or bool(busy_message(state, vm) or node_blocker(state, vm, vm.node))
+        or bool(vm_activities.wait_reason(state, vm, Action.REPLICATE, ignoring=_SUSPENDING))
+        or bool(node_blocker(state, vm, vm.node))
     )
 
 
@@ -65,8 +66,10 @@ def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecor
     verified yet, so an update could copy damage; or the VM's node or the replica node still lacks
     the base image.
     """
-    awaits_image = vm.report.streaming is True or lacks_image(state, vm, replica.node)
-    return is_current(vm, replica) or bool(known_damage(vm)) or is_verifying(vm) or awaits_image
+    has_to_wait = known_damage(vm) or vm_activities.wait_reason(
+        state, vm, Action.REPLICATE, only=_SUSPENDING
+    )
+    return is_current(vm, replica) or bool(has_to_wait) or lacks_image(state, vm, replica.node)
 
 
 def replica_error_after(replica: StandbyRecord, failure: str) -> str:

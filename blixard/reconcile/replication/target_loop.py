@@ -22,6 +22,8 @@ from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.receiving import receive
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.pools.replicas import replica_pool
 
 _log = structlog.get_logger(__name__)
@@ -210,7 +212,7 @@ class ReplicationTargetLoop:
             # Catch up with the log before removing replicas. While the log is being replayed, the
             # state may not list a needed replica yet.
             await self._catch_up()
-        if self._ports.state().restore_pause:
+        if node_activities.blocker(self._ports.state(), self._ports.node, NodeAction.CLEAN_UP):
             return  # A replica that the restored state does not list may be the last copy of a VM.
         for uuid in unassigned:
             if not self._is_needed(uuid):

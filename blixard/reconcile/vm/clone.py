@@ -24,13 +24,14 @@ from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.image_progress import ReportCallback
 from blixard.reconcile.vm.pool_files import relocate_snapshots
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import REMOTE_READS, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.firmware_state import (
     require_firmware,
 )
-from blixard.state.vm.streaming import streaming_blocker
 
 PROGRESS_SECONDS = 2.0
 """How often a long copy reports its progress. Each report is a Raft log entry."""
@@ -67,7 +68,7 @@ async def clone_disks(
         else cloning_blocker(ports.state(), source, cloning)
     ):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
-    if reason := streaming_blocker(source):
+    if reason := vm_activities.wait_reason(ports.state(), source, Action.CLONE, only=REMOTE_READS):
         raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
     await ports.pools.require(disks_of(ports.state(), source))
     if cloning is UNSET or not cloning.snapshot:

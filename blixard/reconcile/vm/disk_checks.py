@@ -22,9 +22,10 @@ from blixard.model.vm import VmState
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.scheduler.replication.old_disk_return import return_advice
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import disks_of
 from blixard.state.vm.disk_damage import describe_damage, known_damage
-from blixard.state.vm.permits import busy_message
 from blixard.state.vm.verification import corrupt_disks, corruption_remedy
 
 RETRY_SECONDS = 30.0
@@ -112,7 +113,7 @@ async def check_suspects(ports: ReconcilePorts) -> None:
 
 async def _check_suspect(ports: ReconcilePorts, vm: VmRecord) -> bool:
     """Check one VM's disks. Return False if the check has to be repeated."""
-    if vm.live_copy or known_damage(vm) or busy_message(ports.state(), vm):
+    if known_damage(vm) or vm_activities.wait_reason(ports.state(), vm, Action.CHECK_DISKS):
         return True
     try:
         if disks := await _find_vm_damage(ports, vm):

@@ -23,9 +23,10 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, PowerAction
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import disks_of, node_blocker
 from blixard.state.pools.locks import has_io_error, shared_pools_of
-from blixard.state.vm.permits import busy_message
 
 _log = structlog.get_logger(__name__)
 
@@ -81,7 +82,11 @@ class LostLockRecovery:
     async def _recover(self, vm: VmRecord) -> None:
         state = self._ports.state()
         pools = shared_pools_of(state, vm)
-        if not pools or pools[0].spec.name != self._pool or busy_message(state, vm):
+        if (
+            not pools
+            or pools[0].spec.name != self._pool
+            or vm_activities.wait_reason(state, vm, Action.RESUME)
+        ):
             return
         if node_blocker(state, vm, vm.node):
             self._resumes.pop(vm.uuid, None)  # The outage explains why the guest paused again.

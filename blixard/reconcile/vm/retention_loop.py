@@ -14,6 +14,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, RemoveDeletedVm
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.pool_files import remove_disk
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.pools.disks import retained_disk
 
 _log = structlog.get_logger(__name__)
@@ -76,7 +78,10 @@ class RetentionLoop:
                 await self._remove(deleted)
             elif (remaining_ms := deleted.expires_at_ms - self._now_ms()) > 0:
                 return min(remaining_ms / 1000, CHECK_SECONDS)
-            elif not self._ports.state().restore_pause:  # The VM may have been undeleted since.
+            # A restored state may list a VM that has been undeleted since.
+            elif not node_activities.blocker(
+                self._ports.state(), self._ports.node, NodeAction.CLEAN_UP
+            ):
                 await self._ports.propose(
                     PurgeDeletedVm(uuid=vm.uuid, expect_revision=vm.revision, expired=True)
                 )

@@ -21,10 +21,9 @@ from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_moves import WAIT_SECONDS, DiskMover, has_work
 from blixard.reconcile.vm.pool_files import remove_disk
-from blixard.state import failover
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Resource
 from blixard.state.pools.disks import volume_disk
-from blixard.state.vm.clones import volume_awaits_clone
-from blixard.state.vm.live_copy import volume_awaits_copy
 
 _log = structlog.get_logger(__name__)
 
@@ -151,13 +150,12 @@ class _VolumeWorker:
             await remove_disk(self._ports, volume_disk(volume))
             await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
             return
-        if volume_awaits_clone(self._ports.state(), volume.name):
-            return  # The volume's revision changes when the clone is complete.
-        if failover.volume_awaits_replica(self._ports.state(), volume.node, volume.name):
-            return  # The volume's revision changes when the failover is complete.
+        vm = self._ports.state().vm_by_volume(volume.name)
+        is_reserved = volume.name in vm_activities.reserved([vm], Resource.VOLUME_FILE)
         # During a live copy, the guest can use the volume before its file exists.
-        is_copying = volume_awaits_copy(self._ports.state(), volume.name)
-        size_mib = volume.size_mib if is_copying else await files.ensure_exists(volume)
+        if is_reserved and vm is not None and (vm.recovering or not vm.live_copy):
+            return  # The volume's revision changes when the activity has provided the file.
+        size_mib = volume.size_mib if is_reserved else await files.ensure_exists(volume)
         if size_mib < volume.size_mib:
             await files.grow(volume, self._attached_vm)
             size_mib = await files.ensure_exists(volume)

@@ -16,6 +16,8 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.standby import Protect
 from blixard.model.vm import USER_NETWORK, Autostart, VmSpec
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.drills import results_of
 from blixard.state.cluster import ClusterState
 
@@ -75,7 +77,8 @@ def next_drill(state: ClusterState, node: str) -> DueDrill | None:
     drills = [
         op for op in state.backup_operations.values() if op.kind is OperationKind.DRILL_BACKUP
     ]
-    if node in state.cordons or any(op.node == node and not op.ended for op in drills):
+    is_drilling = any(op.node == node and not op.ended for op in drills)
+    if is_drilling or node_activities.blocker(state, node, NodeAction.DRILL):
         return None
     attempted = {operation.backup for operation in drills}
     due = (drill for drill in _due_drills(state, node) if drill.backup not in attempted)

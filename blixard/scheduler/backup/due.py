@@ -19,10 +19,11 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import RunRecord, RunState, ScheduledVm, ScheduleRecord
 from blixard.model.syntax.times_of_day import WEEKDAYS
 from blixard.model.vm import VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.backup.schedules import covered_vms, last_run
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
-from blixard.state.vm.live_copy import live_copy_blocker
 
 ZoneLookup = Callable[[str], tzinfo]
 
@@ -172,7 +173,13 @@ def _vm_status(
         tried_at_ms=0 if run is None else run.began_ms,
         retry_at_ms=retry and max(retry, due_ms),
         failures=0 if run is None else run.failures,
-        message=(late and (unreachable or live_copy_blocker(vm)))
+        message=(
+            late
+            and (
+                unreachable
+                or vm_activities.wait_reason(state, vm, Action.BACK_UP, only=[Activity.LIVE_COPY])
+            )
+        )
         or ("" if run is None else run.message),
     )
 

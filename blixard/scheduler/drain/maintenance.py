@@ -8,8 +8,8 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.maintenance import MaintenanceLock
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.requests import AcquireMaintenanceLockRequest
+from blixard.state.activities.node_activities import shutdown_reason
 from blixard.state.cluster import ClusterState
-from blixard.state.ha.leases import shutdown_reason
 
 
 def plan_acquisition(

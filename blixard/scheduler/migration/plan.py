@@ -32,6 +32,7 @@ from blixard.scheduler.placement.filters import (
 from blixard.scheduler.placement.platform import live_migration_blocker, start_blocker
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.scheduler.vm.update import effective_power
+from blixard.state.activities import vm_activities
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
 from blixard.state.feature_levels import level_blocker
@@ -41,7 +42,6 @@ from blixard.state.nodes.health import outdated_qemu_version
 from blixard.state.placement.affinity import pending_batch_vms
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.permits import busy_error_reason
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -224,7 +224,7 @@ def _override_objections(
                 Code.FAILED_PRECONDITION,
                 f"{objection.reason}{force_hint}",
                 field=objection.field,
-                reason=busy_error_reason(vm) or _error_reason(objection),
+                reason=vm_activities.error_reason(vm) or _error_reason(objection),
             )
         overridden.append(f"overridden: {objection.reason}")
     return tuple(overridden)

@@ -17,9 +17,10 @@ from blixard.model.replicated.commands import PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.platform import check_nic_model
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
-from blixard.state.ha.leases import shutdown_reason
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
@@ -153,14 +154,15 @@ def constraint_objections(
     state: ClusterState, vm: VmRecord, node: str, migrating_vms: Collection[str] = ()
 ) -> Iterator[Objection]:
     """Yield the objections to a node that do not concern its capacity."""
-    for why in (
-        cordon_message(state, node, vm.name),
+    if cordoned := cordon_message(state, node, vm.name):
+        yield Objection(cordoned, "on_node")
+    why = (
         unreachable_reason(state, node)
         or unhealthy_reason(state, node)
-        or shutdown_reason(state, node),
-    ):
-        if why:
-            yield Objection(why, "on_node")
+        or node_activities.blocker(state, node, NodeAction.PLACE_VM, vm.name)
+    )
+    if why and why != cordoned:
+        yield Objection(why, "on_node")
     if why := missing_labels_error(state, vm, node):
         yield Objection(why, "spec.placement.node_labels", is_hard=False)
     if why := affinity.affinity_blocker(state, vm, node, migrating_vms):

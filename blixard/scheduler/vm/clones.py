@@ -16,13 +16,14 @@ from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import hardware, identity, labels, nics
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
+from blixard.state.activities import vm_activities
+from blixard.state.activities.messages import describe_migration
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.capabilities import snapshot_clone_blocker
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
 from blixard.state.vm.firmware_state import lost_firmware, require_firmware
-from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.snapshots import find_snapshot
 
 
@@ -121,11 +122,11 @@ def _plan_disk_copy(
     if source.moving is not UNSET:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            busy_message(state, source),
+            describe_migration(state, source),
             field="clone_of",
-            reason=busy_error_reason(source),
+            reason=vm_activities.error_reason(source),
         )
-    plain_blocker = plain_copy_blocker(source)
+    plain_blocker = plain_copy_blocker(state, source)
     if not plain_blocker and not desired.from_snapshot:
         return UNSET
     if level_reason := level_blocker(state, c.CLONING_LEVEL):

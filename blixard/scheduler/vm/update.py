@@ -256,7 +256,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             f"({record.spec.disk_mib} MiB): a disk cannot shrink",
             field="spec.disk_mib",
         )
-    if reason := volume_change_blocker(record, spec, state.level):
+    if reason := volume_change_blocker(state, record, spec, state.level):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if changed:
         spec_checks.check_feature_level(state, spec)

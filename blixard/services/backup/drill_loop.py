@@ -24,6 +24,8 @@ from blixard.services.backup.drill import SCHEDULE_TRANSPORT
 from blixard.services.backup.schedule_authorization import author_of
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 
 _log = structlog.get_logger(__name__)
 
@@ -63,9 +65,8 @@ class DrillLoop:
 
     def _watched(self) -> tuple[object, ...]:
         state = self._node_ctx.state
-        if state.restore_pause or not any(
-            schedule.spec.drill for schedule in state.schedules.values()
-        ):
+        paused = node_activities.blocker(state, self._node_ctx.node, NodeAction.RUN_SCHEDULES)
+        if paused or not any(schedule.spec.drill for schedule in state.schedules.values()):
             return ()
         return state.schedules, state.runs, state.backup_operations, state.cordons
 

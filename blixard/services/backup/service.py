@@ -42,9 +42,10 @@ from blixard.services.backup.operations import check_detach, progress_items
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.replication.recovery_points import check_backup_deletion
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import REMOTE_READS, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.notifications import backup_failed
-from blixard.state.vm.streaming import streaming_blocker
 
 
 async def backup_vm(
@@ -65,10 +66,12 @@ async def backup_vm(
         yield r.BackupVmProgress(backup=listing.backups[0])
         return
     vm = node_ctx.vm(request.name)
-    if vm.drill:
-        message = f"VM {vm.name} is the temporary VM of a restore drill, and has no data of its own"
+    # The backup itself reports a deletion, which can also begin later.
+    if message := vm_activities.blocker(
+        node_ctx.state, vm, Action.BACK_UP, ignoring=[Activity.DELETION]
+    ):
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="name")
-    if reason := streaming_blocker(vm):
+    if reason := vm_activities.wait_reason(node_ctx.state, vm, Action.BACK_UP, only=REMOTE_READS):
         yield r.BackupVmProgress(warnings=(reason,))
 
     ports = node_ctx.backup_ports

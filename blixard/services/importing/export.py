@@ -35,15 +35,14 @@ from blixard.model.vm import Firmware
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import node_blocker
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
 from blixard.state.vm.firmware_state import (
     missing_parts,
     require_firmware,
 )
-from blixard.state.vm.live_copy import live_copy_blocker
-from blixard.state.vm.permits import busy_error_reason, busy_message
-from blixard.state.vm.streaming import streaming_blocker
 
 
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -55,15 +54,18 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
     """
     node_ctx = ctx.node_ctx
     record = node_ctx.vm(request.name)
-    if (
-        reason := live_copy_blocker(record)
-        or busy_message(node_ctx.state, record)
-        or disk_in_use_blocker(record)
-    ):
+    if reason := vm_activities.blocker(
+        node_ctx.state, record, Action.EXPORT
+    ) or disk_in_use_blocker(record):
         raise BlixardError(
-            Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(record)
+            Code.FAILED_PRECONDITION,
+            reason,
+            field="name",
+            reason=vm_activities.error_reason(record),
         )
-    if reason := streaming_blocker(record) or node_blocker(node_ctx.state, record, record.node):
+    if reason := vm_activities.wait_reason(node_ctx.state, record, Action.EXPORT) or node_blocker(
+        node_ctx.state, record, record.node
+    ):
         raise BlixardError(Code.UNAVAILABLE, reason, field="name", retry_after=1.0)
     boot_state = await _read_boot_state(node_ctx, record)
     require_firmware(record, missing_parts(record, boot_state), "exported")

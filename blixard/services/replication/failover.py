@@ -25,10 +25,11 @@ from blixard.services.replication.handover import hand_over
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.replication.old_disk_return import return_vm
 from blixard.services.views import records as views
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import failover_blocker, failover_sources, has_shut_itself_down
 from blixard.state.liveness import unreachable_reason
-from blixard.state.vm.permits import busy_message
 
 _memo_decoder = msgspec.msgpack.Decoder(VmRecovery)
 
@@ -221,7 +222,7 @@ def _reachable_node_refusal(state: ClusterState, vm: VmRecord) -> str:
     if vm.deleting or vm.moving:
         return failover_blocker(state, vm, host_is_off=False)
     if vm.current_handover is not None:
-        return busy_message(state, vm)
+        return vm_activities.blocker(state, vm, Action.HAND_OVER)
     return (
         f"the disks of VM {vm.name} are on a shared pool, and node {vm.node} could still write to "
         f"them: {migration_advice(state, vm)}"

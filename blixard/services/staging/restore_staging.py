@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TypeVar
 
 import structlog
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -32,6 +31,8 @@ from blixard.services.staging.restore_journal import (
     write_journal,
 )
 from blixard.services.staging.staged_images import discard_images, finish_images
+from blixard.state.activities import node_activities, vm_activities
+from blixard.state.activities.kinds import NodeAction, Resource
 from blixard.state.pools.disks import problem_on
 
 T = TypeVar("T")
@@ -189,10 +190,9 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
         return
     await node_ctx.consensus.read_index()
     state = node_ctx.state_machine.state
-    if state.restore_pause:
+    if node_activities.blocker(state, node_ctx.node, NodeAction.CLEAN_UP):
         return  # The restored state lacks the restores that were committed after its backup.
-    referenced_ids = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
-    referenced_ids |= {vm.live_copy.replaced_id for vm in state.vms.values() if vm.live_copy}
+    referenced_ids = vm_activities.reserved(state.vms.values(), Resource.STAGING)
     volumes = {volume.uuid for volume in state.volumes.values()}
     unavailable = [
         node_ctx.disk_paths.layout(name)

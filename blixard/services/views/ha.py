@@ -15,13 +15,14 @@ from blixard.scheduler.ha.forecast import TIMINGS, forecast_host, forecast_vm
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import crashes, detached_volumes
-from blixard.state.vm.live_copy import live_copy_blocker
 
 
 def cluster_blocker(state: ClusterState) -> str:
@@ -131,7 +132,11 @@ _node_blockers = _NodeBlockers()
 
 def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now_ms: int) -> VmHa:
     vm = assignment.vm
-    problem = live_copy_blocker(vm) or node_blocker or assignment.reason
+    problem = (
+        vm_activities.wait_reason(state, vm, Action.REPLICATE, only=[Activity.LIVE_COPY])
+        or node_blocker
+        or assignment.reason
+    )
     has_failed = _has_failed(state, vm.node)
     handover, wait_seconds = vm.current_handover, 0
     if not has_failed and (fault := handover.reason if handover else faults.vm_fault(state, vm)):

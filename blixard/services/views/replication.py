@@ -12,10 +12,11 @@ from blixard.scheduler.backup.restore_advice import damaged_disks_advice
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes
 from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.scheduler.replication.targets import replica_placement_warning
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import REMOTE_READS, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.streaming import streaming_blocker
 from blixard.state.vm.verification import (
     describe_verification,
     is_verifying,
@@ -32,7 +33,8 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
     reasons = (f"{replica.node}: {replica.message}" for replica in replicas if replica.message)
     waiting = f"replication is waiting: {describe_verification(vm)}" if is_verifying(vm) else ""
     if vm.live_copy and not replicas:
-        waiting = f"replication is waiting: {streaming_blocker(vm)}"
+        cause = vm_activities.wait_reason(state, vm, Action.REPLICATE, only=REMOTE_READS)
+        waiting = f"replication is waiting: {cause}"
     notes = (waiting, *reasons, *cordoned_replica_notes(state, vm))
     return Protection(
         copies=replicas,
@@ -135,7 +137,7 @@ def _lag_reason(vm: VmRecord, replica: StandbyRecord, state: ClusterState) -> st
         return reason
     if vm.moving:
         return "replication is paused while the VM migrates"
-    if reason := streaming_blocker(vm):
+    if reason := vm_activities.wait_reason(state, vm, Action.REPLICATE, only=REMOTE_READS):
         return reason
     if lacks_image(state, vm, replica.node):
         return f"the replica node has not fetched image {vm.image} yet"

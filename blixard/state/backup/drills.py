@@ -70,18 +70,13 @@ def without_temporary_vm(state: ClusterState, operation: BackupOperationRecord) 
 
 
 def check(state: ClusterState, body: c.Body) -> None:
-    """Check a command that creates a drill's temporary VM, or that acts on such a VM.
+    """Check a command that creates a drill's temporary VM.
 
-    :raises Refused: if the VM could outlive its drill, leave its isolation, or use the capacity
-        that is reserved for failovers.
+    :raises Refused: if the VM could outlive its drill, or use the capacity that is reserved for
+        failovers.
     """
-    match body:
-        case c.ImportVm() if body.vm.drill is not UNSET:
-            _check_new_vm(state, body.vm, body.vm.drill.operation)
-        case c.ChangeVm() | c.CreateVmSnapshot():
-            _check_not_temporary(state, body.uuid)
-        case c.CreateVm() if body.vm.clone_of is not UNSET:
-            _check_not_temporary(state, body.vm.clone_of)
+    if isinstance(body, c.ImportVm) and body.vm.drill is not UNSET:
+        _check_new_vm(state, body.vm, body.vm.drill.operation)
 
 
 def _check_new_vm(state: ClusterState, vm: VmRecord, operation_id: str) -> None:
@@ -92,13 +87,3 @@ def _check_new_vm(state: ClusterState, vm: VmRecord, operation_id: str) -> None:
     # Unlike other VMs, a drill also respects the limits of a cluster that does not enforce them.
     if reason := capacity.capacity_blocker(state, vm.node, vm, on=True):
         raise Refused(Code.RESOURCE_EXHAUSTED, reason, field="node", reason=Reason.NODE_FULL)
-
-
-def _check_not_temporary(state: ClusterState, uuid: str) -> None:
-    if (vm := state.vms.get(uuid)) is not None and vm.drill is not UNSET:
-        raise Refused(
-            Code.FAILED_PRECONDITION,
-            f"VM {vm.name} is the temporary VM of a restore drill: to work with the backup, run "
-            f"'blixard vm backup restore {vm.drill.name} --name NAME'",
-            field="name",
-        )

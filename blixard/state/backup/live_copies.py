@@ -17,13 +17,14 @@ from blixard.model.replicated.live_copy import (
     ReportLiveCopy,
 )
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
-from blixard.model.vm import VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, deletion_protection, lifecycle, permits, retention
-from blixard.state.vm.live_copy import backups_in_use, check_no_live_copy
+from blixard.state.vm import deletion_protection, lifecycle, permits, retention
+from blixard.state.vm.live_copy import backups_in_use
 from blixard.state.vm.lost_disks import as_created
 from blixard.state.vm.volumes import is_reachable_from
 
@@ -31,25 +32,14 @@ RuleResult = tuple[ClusterState, str]
 
 
 def check(state: ClusterState, body: c.Body) -> None:
-    """Refuse a command that would change the disks or delete the source of a live copy."""
-    match body:
-        case c.ChangeVm() if vm := state.vms.get(body.uuid):
-            changes_disks = body.disk_bytes > vm.disk_bytes or body.spec.disks != vm.spec.disks
-            if changes_disks or body.tenant not in {UNSET, vm.owner}:
-                check_no_live_copy(vm)
-        case c.DeleteVm() if vm := state.vms.get(body.uuid):
-            has_failed_to_begin = vm.restoring and vm.report.state is VmState.FAILED
-            if not (vm.deleting or has_failed_to_begin):
-                check_no_live_copy(vm)
-        case c.ChangeVolume() if volume := state.volumes.get(body.name):
-            if body.size_mib != volume.size_mib:
-                check_no_live_copy(state.vm_by_volume(volume.name))
-        case NoteVmBackups() if body.action.startswith("deleted"):
-            if in_use := backups_in_use(state, body.store).intersection(body.backups):
-                message = f"a live restore is reading backup {min(in_use)}: wait until it finishes"
-                raise Refused(
-                    Code.FAILED_PRECONDITION, message, field="backups", reason=Reason.LIVE_COPY
-                )
+    """Refuse a command that would delete what a live copy has reserved."""
+    if isinstance(body, NoteVmBackups) and body.action.startswith("deleted"):
+        in_use = backups_in_use(state, body.store).intersection(body.backups)
+        if in_use:
+            message = f"a live restore is reading backup {min(in_use)}: wait until it finishes"
+            raise Refused(
+                Code.FAILED_PRECONDITION, message, field="backups", reason=Reason.LIVE_COPY
+            )
 
 
 def as_replaced(state: ClusterState, vm: VmRecord, volume_uuids: tuple[str, ...]) -> ReplacedVm:
@@ -85,11 +75,11 @@ def cancel(state: ClusterState, command: c.Command, body: CancelLiveCopy) -> Rul
     volumes = list(filter(None, map(state.volumes.get, copy.volumes)))
     deletion_protection.check([vm], "name")
     deletion_protection.check(volumes, "name")
-    clones.check_not_being_copied(state, vm)
+    vm_activities.check(state, vm, Action.DELETE, ignoring=CHECKED_FIRST)
     if copy.replaced is None and not copy.is_takeover:
         deleting = replace(vm, deleting=True, stop_force=True, revision=vm.revision + 1)
         return vm_table.put(state, deleting), vm.uuid
-    permits.check_idle(state, vm)
+    vm_activities.check(state, vm, Action.UNDO_LIVE_RESTORE)
     discarded = tuple(volume.uuid for volume in volumes)
     # After a takeover, the earlier disks are on another host. The VM stays, with lost disks.
     replaced = copy.replaced or as_replaced(state, vm, discarded)

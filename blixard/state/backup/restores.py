@@ -16,13 +16,14 @@ from blixard.model.replicated.records import Restoring, VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state import failover
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import clones, deletion_protection, generation_id, permits
-from blixard.state.vm.live_copy import live_copy_blocker
 from blixard.state.vm.lost_disks import has_nothing_to_protect
 
 RuleResult = tuple[ClusterState, str]
@@ -30,16 +31,12 @@ RuleResult = tuple[ClusterState, str]
 
 def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's disks cannot be replaced from a backup now, or '' if they can."""
-    if reason := permits.busy_message(state, vm) or clones.pending_clone_blocker(state, vm):
+    if reason := vm_activities.blocker(state, vm, Action.RESTORE):
         return reason
-    if reason := live_copy_blocker(vm):
-        return reason
-    if vm.drill is not UNSET:
-        return f"VM {vm.name} is the temporary VM of a restore drill"
     is_off = vm.state in clones.OFF_STATES or (
         vm.state is VmState.CREATING and has_nothing_to_protect(state, vm)
     )
-    if not is_off or vm.clone_of is not UNSET:
+    if not is_off:
         return f"VM {vm.name} is {vm.state}: stop the VM before replacing its disks"
     if vm.kept_snapshots and not has_nothing_to_protect(state, vm):
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
@@ -52,7 +49,7 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
 
 def replace_error_reason(vm: VmRecord) -> str:
     """Return the machine-readable `Reason` for a refusal by `replace_blocker`, or ''."""
-    return permits.busy_error_reason(vm) or (
+    return vm_activities.error_reason(vm) or (
         "" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED
     )
 
@@ -71,7 +68,9 @@ def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
             f"the root disk of VM {vm.name} is on the shared pool {vm.location.pool}: run "
             f"'blixard vm recover {vm.name} --host-is-off' first, or restore under another name"
         )
-    if reason := failover.resolve_advice(state, vm):
+    if reason := vm_activities.blocker(state, vm, Action.RESTORE_FENCED) or failover.resolve_advice(
+        state, vm
+    ):
         return reason
     operation = leftover_operation(state, vm.uuid, node)
     if vm.moving is not UNSET:

@@ -34,15 +34,6 @@ def armed_vms(state: ClusterState, node: str) -> list[VmRecord]:
     return [vm for vm in state.vms_on(node) if vm.is_armed]
 
 
-def shutdown_reason(state: ClusterState, node: str) -> str:
-    """Return a message if the node has announced the shutdown of its host, or ''."""
-    lease = state.leases.get(node)
-    has_announced = node in state.host_shutdowns or (
-        lease is not None and lease.state is LeaseState.SHUT_DOWN
-    )
-    return f"the host of node {node} is shutting down or off" if has_announced else ""
-
-
 def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:
     """Return the state with the lease added or updated."""
     return replace(state, leases=state.leases.insert(lease.node, lease))

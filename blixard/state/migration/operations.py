@@ -29,6 +29,8 @@ from blixard.model.operation import (
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CLONE_SOURCES, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
 from blixard.state.legacy_messages import stored_message
@@ -44,8 +46,6 @@ from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import add, leftover_operation, put
 from blixard.state.vm import addresses, clone_targets, permits
-from blixard.state.vm.clones import pending_clone_blocker
-from blixard.state.vm.live_copy import live_copy_blocker
 
 RuleResult = tuple[ClusterState, str]
 _S = OperationState
@@ -90,7 +90,7 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Ru
         )
     if reason := migration_blocker(state, vm, new.target):
         raise Refused(
-            Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_error_reason(vm)
+            Code.FAILED_PRECONDITION, reason, field="name", reason=vm_activities.error_reason(vm)
         )
     if body.forced is not True:
         pending_vms = affinity.pending_batch_vms(state, new.part_of)
@@ -115,11 +115,9 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Ru
 
 def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     """Return why the VM cannot migrate to `target` now, or ''. Capacity and CPU are not checked."""
-    if vm.deleting:
-        return f"VM {vm.name} is being deleted"
-    if vm.drill is not UNSET:
-        return f"VM {vm.name} is the temporary VM of a restore drill"
-    if reason := live_copy_blocker(vm) or permits.busy_message(state, vm):
+    if reason := vm_activities.blocker(
+        state, vm, Action.MIGRATE, ignoring=(Activity.CLONING, *CLONE_SOURCES)
+    ):
         return reason
     if target not in state.nodes:
         return f"there is no node {target}"
@@ -129,9 +127,9 @@ def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
         return reason
     if reason := pools.node_blocker(state, vm, target):
         return reason
-    if vm.report.state is VmState.CREATING or vm.clone_of is not UNSET:
+    if vm.report.state is VmState.CREATING:
         return f"VM {vm.name} has no disk yet: wait until the disk is created"
-    if reason := pending_clone_blocker(state, vm):
+    if reason := vm_activities.blocker(state, vm, Action.MIGRATE):
         return reason
     if vm.detaching is not UNSET:
         return f"the guest of VM {vm.name} has not released the volumes {', '.join(vm.detaching)}"

@@ -17,6 +17,8 @@ from blixard.model.placement import CordonRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
@@ -55,7 +57,7 @@ def check(state: ClusterState, body: c.Body) -> None:
 
     :raises Refused: FAILED_PRECONDITION if it does.
     """
-    if state.cordons and (reason := cordon_blocker(state, body)):
+    if reason := cordon_blocker(state, body):
         field = "on_node" if isinstance(body, c.CreateVm | c.ImportVm) else "name"
         raise Refused(Code.FAILED_PRECONDITION, reason, field=field)
 
@@ -77,15 +79,8 @@ def cordon_blocker(state: ClusterState, body: c.Body | None) -> str:
 
 
 def cordon_message(state: ClusterState, node: str, vm_name: str = "") -> str:
-    """Return a message if the node has a cordon that does not admit the VM, or else ''."""
-    record = state.cordons.get(node)
-    if record is None or vm_name in (record.admitted_vms or ()):
-        return ""
-    because = f" ({record.reason})" if record.reason else ""
-    return (
-        f"node {node} is cordoned{because}: no VM is placed or started there until you run "
-        f"'blixard node uncordon {node}'"
-    )
+    """Return why the node, for example because of a cordon, accepts and starts no VM, or ''."""
+    return node_activities.blocker(state, node, NodeAction.RUN_VM, vm_name)
 
 
 def drain_shutdown_message(state: ClusterState, vm: VmRecord) -> str:

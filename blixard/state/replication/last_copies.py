@@ -9,11 +9,13 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
 from blixard.model.volume import VolumeState
+from blixard.state.activities import node_activities, vm_activities
+from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import describe_damage, known_damage
-from blixard.state.vm.verification import corrupt_disks, is_verifying, needs_other_copies
+from blixard.state.vm.verification import corrupt_disks, needs_other_copies
 
 
 def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
@@ -53,10 +55,8 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
         return f"on node {vm.node}, {describe_damage(damage)}"
     if vm.report.state is VmState.FAILED:
         return f"the VM has failed on node {vm.node}"
-    if vm.recovering:
-        return f"its failover to node {vm.node} is not complete"
-    if is_verifying(vm):
-        return f"node {vm.node} is still verifying its disks after a failover"
+    if doubt := vm_activities.disks_doubt(state, vm):
+        return doubt
     for disk in vm.spec.disks:
         if state.volumes[disk.volume].state is VolumeState.FAILED:
             return f"its volume {disk.volume} has failed"
@@ -82,7 +82,8 @@ def is_fallback(state: ClusterState, old_disk: OldDiskRecord, *, without_node: s
 
 def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
     """Return whether an old disk may have the best intact data of its VM."""
-    if state.restore_pause:  # A restored state may not show yet which disks are lost.
+    # A restored state may not show yet which disks are lost.
+    if node_activities.blocker(state, old_disk.node, NodeAction.CLEAN_UP):
         return True
     if (vm := state.vms.get(old_disk.vm)) is None:
         return False

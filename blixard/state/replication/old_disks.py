@@ -25,6 +25,8 @@ from blixard.model.vm_recovery import (
     ReportOldDisk,
     ReportSplitBrain,
 )
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Resource
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
@@ -157,7 +159,8 @@ def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> Rule
     old_disk = _require_old_disk(state, body.id)
     if old_disk.node not in state.nodes:
         return _without_record(state, old_disk), old_disk.id
-    if (vm := state.vms.get(old_disk.vm)) is not None and vm.returning_to == old_disk.id:
+    vm = state.vms.get(old_disk.vm)
+    if vm is not None and old_disk.id in vm_activities.reserved([vm], Resource.OLD_DISK):
         why = f"VM {vm.name} is returning to old disk {old_disk.id}"
         raise Refused(Code.FAILED_PRECONDITION, why, field="id")
     data_lost = body.data_lost or old_disk.data_lost

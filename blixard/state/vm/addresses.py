@@ -20,6 +20,8 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.subnet import in_turn, is_guests, room
 from blixard.model.vm import NAT_NETWORK, NicSpec
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses
 from blixard.state.outcome import Refused
@@ -129,7 +131,7 @@ def assign(
     vm = permits.require_vm(state, body.uuid)
     if vm.deleting or vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
-    permits.check_idle(state, vm)
+    vm_activities.check(state, vm, Action.ASSIGN_ADDRESSES)
     subnet = subnet_of(state, vm.node)
     for address in sorted(body.addresses.values()):
         if not subnet or not is_guests(subnet, address):

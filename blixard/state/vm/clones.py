@@ -18,6 +18,8 @@ from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, CLONE_SOURCES, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
@@ -27,31 +29,20 @@ OFF_STATES = frozenset({VmState.STOPPED, VmState.FAILED})
 
 
 def _source_disk_blocker(source: VmRecord) -> str:
-    if source.deleting:
-        return f"VM {source.name} is being deleted"
-    if source.moving is not UNSET:
-        return f"VM {source.name} is being migrated to another node"
-    if source.clone_of is not UNSET:
-        return f"VM {source.name} has no disk yet: the VM is itself being cloned"
-    if source.report.state is VmState.CREATING or source.restoring is not UNSET:
+    if source.report.state is VmState.CREATING:
         return f"VM {source.name} has no disk yet: wait until the disk is created"
     return ""
 
 
 def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
     """Return why the source's disks cannot be copied as `cloning` specifies, or '' if they can."""
-    if reason := _source_disk_blocker(source) or (
-        "" if cloning.snapshot else saved_memory_blocker(source)
+    if (
+        reason := vm_activities.blocker(state, source, Action.CLONE, ignoring=CHECKED_FIRST)
+        or _source_disk_blocker(source)
+        or ("" if cloning.snapshot else saved_memory_blocker(source))
     ):
         return reason
-    if source.reverting_to is not None:
-        return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
     states = {snapshot.name: snapshot.state for snapshot in source.kept_snapshots}
-    for name, snapshot_state in states.items():
-        if snapshot_state in {SnapshotState.CREATING, SnapshotState.DELETING}:
-            return (
-                f"snapshot {name} of VM {source.name} is {snapshot_state}: wait until that is done"
-            )
     if cloning.snapshot and states.get(cloning.snapshot) is not SnapshotState.READY:
         return f"VM {source.name} has no snapshot {cloning.snapshot} that is ready"
     attached = {disk.volume for disk in source.spec.disks}
@@ -73,8 +64,6 @@ def disk_in_use_blocker(source: VmRecord) -> str:
         return f"VM {source.name} is {source.state}: stop it first, so that nothing writes its disk"
     if reason := saved_memory_blocker(source):
         return reason
-    if source.reverting_to is not None:
-        return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
     if source.spec.disks:
         names = ", ".join(disk.volume for disk in source.spec.disks)
         return (
@@ -94,9 +83,13 @@ def saved_memory_blocker(vm: VmRecord) -> str:
     )
 
 
-def plain_copy_blocker(source: VmRecord) -> str:
+def plain_copy_blocker(state: ClusterState, source: VmRecord) -> str:
     """Return why the root disk's file cannot be copied for a plain clone, or '' if it can."""
-    return disk_in_use_blocker(source) or snapshots_blocker(source)
+    return (
+        vm_activities.blocker(state, source, Action.CLONE, ignoring=CHECKED_FIRST)
+        or disk_in_use_blocker(source)
+        or snapshots_blocker(source)
+    )
 
 
 def snapshots_blocker(source: VmRecord) -> str:
@@ -110,67 +103,18 @@ def snapshots_blocker(source: VmRecord) -> str:
     )
 
 
-def pending_clones(state: ClusterState, source: VmRecord, *, plain: bool = False) -> list[str]:
-    """Return the names of the clones that are still copying the disk of `source`.
-
-    Failed clones are excluded, so that they do not keep the source off forever.
-
-    :param plain: include only clones that require the source's guest to be off.
-    """
-    clones = [state.vms[uuid] for uuid, other in state.clones.items() if other == source.uuid]
-    clones = [vm for vm in clones if not plain or vm.cloning is UNSET]
-    return sorted(
-        vm.name for vm in clones if vm.report.state is VmState.CREATING and not vm.deleting
-    )
-
-
-def pending_clone_blocker(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
-    """Return why a pending clone blocks growing or removing the VM, or '' if none does.
-
-    :param plain: consider only plain clones, which also block starting the VM.
-    """
-    names = pending_clones(state, source, plain=plain)
-    if not names:
-        return ""
-    return (
-        f"the disk of VM {source.name} is being copied for {', '.join(names[:5])}: wait until "
-        "that is done, or delete the clone"
-    )
-
-
 def change_blocker(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
     """Return why a change must wait for a disk copy from or to this VM, or '' if it need not."""
     if body.spec.disks != vm.spec.disks and vm.cloning is not UNSET and vm.cloning.volumes:
         return f"the volumes of VM {vm.name} are not copied yet: wait until they are, or delete it"
-    if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_being_read(state, vm)):
-        return pending_clone_blocker(state, vm)
-    return pending_clone_blocker(state, vm, plain=True) if body.power is Power.RUNNING else ""
-
-
-def is_being_read(state: ClusterState, source: VmRecord) -> bool:
-    """Return whether a pending clone requires the VM's volumes and snapshots to stay unchanged.
-
-    Only clones whose record has `cloning` set have that requirement.
-    """
-    return pending_clones(state, source) != pending_clones(state, source, plain=True)
-
-
-def check_not_being_read(state: ClusterState, source: VmRecord) -> None:
-    """Check that no clone is reading the VM's volumes and snapshots.
-
-    :raises Refused: FAILED_PRECONDITION while `is_being_read` is true.
-    """
-    if is_being_read(state, source):
-        check_not_being_copied(state, source)
-
-
-def volume_awaits_clone(state: ClusterState, volume: str) -> bool:
-    """Return whether the volume belongs to an unfinished clone, which will supply its file.
-
-    No empty file may be created for such a volume.
-    """
-    clones = (state.vms[uuid].cloning for uuid in state.clones)
-    return any(cloning is not UNSET and volume in cloning.volumes for cloning in clones)
+    reason = ""
+    if body.disk_bytes:
+        reason = vm_activities.blocker(state, vm, Action.GROW_ROOT_DISK, only=CLONE_SOURCES)
+    elif body.spec.disks != vm.spec.disks:
+        reason = vm_activities.blocker(state, vm, Action.CHANGE_VOLUMES, only=CLONE_SOURCES)
+    if not reason and body.power is Power.RUNNING:
+        reason = vm_activities.blocker(state, vm, Action.START, ignoring=CHECKED_FIRST)
+    return reason
 
 
 def check_source(state: ClusterState, clone: VmRecord) -> None:
@@ -186,7 +130,7 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
         raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
     cloning = clone.cloning
     if (
-        reason := plain_copy_blocker(source)
+        reason := plain_copy_blocker(state, source)
         if cloning is UNSET
         else cloning_blocker(state, source, cloning)
     ):
@@ -197,15 +141,6 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
             f"the disk of VM {source.name} is on {source.node}, not {clone.node}",
             field="clone_of",
         )
-
-
-def check_not_being_copied(state: ClusterState, vm: VmRecord) -> None:
-    """Check that no clone is copying the VM's disk.
-
-    :raises Refused: FAILED_PRECONDITION during such a copy.
-    """
-    if reason := pending_clone_blocker(state, vm):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
 
 
 def finish_clone(

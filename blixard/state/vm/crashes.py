@@ -16,6 +16,8 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import CrashRecord, RestartCrashedVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement.cordons import cordon_message
@@ -66,7 +68,7 @@ def delay_seconds(crash: CrashRecord) -> int:
 
 def restart_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM cannot be restarted now, or ''."""
-    return permits.busy_message(state, vm) or cordon_message(state, vm.node)
+    return vm_activities.wait_reason(state, vm, Action.RESUME) or cordon_message(state, vm.node)
 
 
 def describe(state: ClusterState, vm: VmRecord) -> str:

@@ -18,23 +18,22 @@ from blixard.model.replicated.handover import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CLONE_SOURCES, EXCLUSIVE, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.failover import check_enabled
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
-from blixard.state.vm.clones import pending_clone_blocker
 
 RuleResult = tuple[ClusterState, str]
 
 
-def busy_reason(state: ClusterState, vm: VmRecord) -> str:
+def busy_reason(state: ClusterState, vm: VmRecord, action: Action = Action.HAND_OVER) -> str:
     """Return which work on the VM prevents a handover, or ''. An unfinished failover does not."""
-    if vm.deleting:
-        return f"VM {vm.name} is being deleted"
-    if vm.recovering and vm.current_handover is None:
-        return ""
-    return permits.busy_message(state, vm) or pending_clone_blocker(state, vm)
+    is_failing_over = vm.recovering and vm.current_handover is None
+    superseded = (*EXCLUSIVE, *CLONE_SOURCES) if is_failing_over else ()
+    return vm_activities.blocker(state, vm, action, ignoring=superseded)
 
 
 def begin(state: ClusterState, command: c.Command, body: BeginHandover) -> RuleResult:

@@ -21,6 +21,8 @@ from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
@@ -116,7 +118,9 @@ def _check_fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleResult:
     """Change a VM's spec or power state, unless the VM has changed since the proposer read it."""
-    vm = _require_undeleted_vm(state, body.uuid)
+    vm = permits.require_vm(state, body.uuid)
+    if reason := vm_activities.blocker(state, vm, Action.CHANGE, ignoring=CHECKED_FIRST):
+        raise Refused(Code.FAILED_PRECONDITION, reason)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     fields = differing(vm.spec, body.spec)
@@ -142,7 +146,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if nics_changed:
         forwards.check(state, vm.spec.nics, body.spec.nics)
-    if reason := volume_change_blocker(vm, body.spec, command.level):
+    if reason := volume_change_blocker(state, vm, body.spec, command.level):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if reason := clones.change_blocker(state, vm, body):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
@@ -167,8 +171,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     changed = _with_updated_revisions(vm, changed, fields)
     if body.platform is not UNSET:
         changed = _with_platform(state, vm, changed, body.platform)
-    if body.disk_bytes or changed.config_revision != vm.config_revision:
-        permits.check_idle(state, vm)  # A migration's target was prepared for the old spec.
+    _check_activities(state, vm, changed, body)
     if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
         # The node may be starting the guest with the old spec and not have reported it yet. Until
         # the next report, count the old vCPUs and memory as in use.
@@ -202,6 +205,19 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if command.level >= LIVE_CHANGES_LEVEL:
         changed = live_changes.track(vm, changed, fields)
     return vm_table.put(state, changed), vm.uuid
+
+
+def _check_activities(
+    state: ClusterState, vm: VmRecord, changed: VmRecord, body: c.ChangeVm
+) -> None:
+    if body.disk_bytes:
+        vm_activities.check(state, vm, Action.GROW_ROOT_DISK, ignoring=CHECKED_FIRST)
+    if changed.config_revision != vm.config_revision:
+        vm_activities.check(state, vm, Action.RECONFIGURE, ignoring=CHECKED_FIRST)
+        if body.spec.disks != vm.spec.disks:
+            # `volume_change_blocker` knows which changes matter to a snapshot.
+            checked = (*CHECKED_FIRST, Activity.REVERT, Activity.SNAPSHOT)
+            vm_activities.check(state, vm, Action.CHANGE_VOLUMES, ignoring=checked)
 
 
 def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Sealed | UnsetType:
@@ -283,7 +299,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> RuleRes
     if body.expect_revision not in {0, vm.revision}:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     deletion_protection.check([vm], "name")
-    clones.check_not_being_copied(state, vm)
+    vm_activities.check(state, vm, Action.DELETE, ignoring=CHECKED_FIRST)
     changed = replace(
         vm,
         deleting=True,
@@ -349,12 +365,7 @@ def audit_guest_access(
     state: ClusterState, command: c.Command, body: c.NoteGuestAccess
 ) -> RuleResult:
     """Check that the VM exists and change nothing. The command only produces an audit record."""
-    vm = _require_undeleted_vm(state, body.uuid)
-    return state, vm.uuid
-
-
-def _require_undeleted_vm(state: ClusterState, uuid: str) -> VmRecord:
-    vm = permits.require_vm(state, uuid)
+    vm = permits.require_vm(state, body.uuid)
     if vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted")
-    return vm
+    return state, vm.uuid

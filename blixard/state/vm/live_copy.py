@@ -1,49 +1,19 @@
-"""Describes a VM's live copy, and explains why other work on the VM's disks has to wait."""
+"""Describes a VM's live copy, and finds the backups that live restores read."""
 
 from __future__ import annotations
 
-from blixard.model.errors import Code, Reason
-from blixard.model.live_copy import LiveCopyKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import SnapshotState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Resource
 from blixard.state.cluster import ClusterState
-from blixard.state.outcome import Refused
-
-
-def live_copy_blocker(vm: VmRecord) -> str:
-    """Return why the VM's disks cannot be read or changed yet, or ''."""
-    if not vm.live_copy:
-        return ""
-    return f"the live {vm.live_copy.status.kind} of VM {vm.name} has to finish first"
-
-
-def check_no_live_copy(vm: VmRecord | None) -> None:
-    """Raise `Refused` if the VM has an unfinished live copy."""
-    if vm is not None and (reason := live_copy_blocker(vm)):
-        raise Refused(
-            Code.FAILED_PRECONDITION,
-            f"{reason}: wait with 'blixard vm wait {vm.name} --for copied', or see what 'blixard "
-            f"vm cancel-copy {vm.name} --dry-run' would discard",
-            field="name",
-            reason=Reason.LIVE_COPY,
-        )
-
-
-def volume_awaits_copy(state: ClusterState, name: str) -> bool:
-    """Return whether a live copy has yet to provide the volume's file."""
-    vm = state.vm_by_volume(name)
-    return bool(vm and vm.live_copy and name in vm.live_copy.volumes)
 
 
 def backups_in_use(state: ClusterState, store: str) -> set[str]:
     """Return the IDs of the backups in a store on which this cluster's VMs are running."""
-    return {
-        copy.parameters["backup"]
-        for vm in state.vms.values()
-        if (copy := vm.live_copy) and copy.status.kind is LiveCopyKind.RESTORE
-        if copy.parameters.get("store") == store and not vm.deleting
-    }
+    keys = vm_activities.reserved(state.vms.values(), Resource.BACKUP)
+    return {key.removeprefix(f"{store}/") for key in keys if key.startswith(f"{store}/")}
 
 
 def describe_live_copy(vm: VmRecord) -> str:

@@ -20,6 +20,8 @@ from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDis
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeRecord, VolumeReport
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
@@ -212,12 +214,8 @@ def _require_no_replica(vm: VmRecord, replaced: str) -> None:
 
 def _awaiting_definition(state: ClusterState, vm: VmRecord) -> VmRecord:
     """Return the VM as it waits to be defined again. The guest stays off."""
-    permits.check_idle(state, vm)
-    if (
-        vm.deleting
-        or vm.recovering
-        or vm.report.state not in {*clones.OFF_STATES, VmState.CREATING}
-    ):
+    vm_activities.check(state, vm, Action.REPLACE_LOST_DISK, ignoring=[Activity.DELETION])
+    if vm.deleting or vm.report.state not in {*clones.OFF_STATES, VmState.CREATING}:
         message = f"VM {vm.name} is {vm.state}: stop the VM before replacing a disk"
         raise Refused(Code.FAILED_PRECONDITION, message, reason=Reason.VM_NOT_STOPPED)
     return replace(

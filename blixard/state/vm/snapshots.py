@@ -20,6 +20,8 @@ from blixard.model.replicated.snapshots import (
     SnapshotScope,
 )
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, EXCLUSIVE, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import memory_snapshot_blocker, pool_that_drops_snapshots
@@ -28,8 +30,6 @@ from blixard.state.tables import vms as vm_table
 from blixard.state.vm import generation_id, permits
 from blixard.state.vm.clones import (
     OFF_STATES,
-    check_not_being_copied,
-    check_not_being_read,
     saved_memory_blocker,
 )
 
@@ -50,7 +50,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     Refused while the guest may still hold a detached volume, because a revert would attach that
     volume again. See `volume_change_blocker`.
     """
-    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision, Action.TAKE_SNAPSHOT)
     old = find_snapshot(vm, body.name)
     if old is not None and old.state is not SnapshotState.FAILED:
         raise Refused(
@@ -58,7 +58,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
             f"VM {vm.name} already has a snapshot {body.name}",
             field="snapshot",
         )
-    check_not_being_copied(state, vm)
+    vm_activities.check(state, vm, Action.TAKE_SNAPSHOT, ignoring=CHECKED_FIRST)
     if command.level < c.SNAPSHOT_DISKS_LEVEL:
         _check_no_pending_move(state, vm)
     _check_drivers(state, vm, disk_only=body.disk_only is True)
@@ -123,7 +123,7 @@ def _check_drivers(state: ClusterState, vm: VmRecord, *, disk_only: bool) -> Non
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> RuleResult:
     """Request a snapshot's deletion, unless the VM is being reverted to that snapshot."""
-    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision, Action.DELETE_SNAPSHOT)
     old = _require_snapshot(vm, body.name)
     if vm.reverting_to is not None and vm.reverting_to.snapshot == body.name:
         raise Refused(
@@ -131,21 +131,17 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) ->
             f"VM {vm.name} is being reverted to {body.name}",
             field="snapshot",
         )
-    check_not_being_read(state, vm)
+    vm_activities.check(state, vm, Action.DELETE_SNAPSHOT)
     new = replace(old, state=SnapshotState.DELETING, code=None, message="")
     return _put(state, replace(_with_snapshot(vm, new), revision=vm.revision + 1))
 
 
 def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleResult:
     """Request a revert to a snapshot that is ready."""
-    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision)
-    if vm.reverting_to is not None:
-        raise Refused(
-            Code.FAILED_PRECONDITION,
-            f"VM {vm.name} is being reverted to {vm.reverting_to.snapshot}",
-            field="snapshot",
-        )
-    check_not_being_copied(state, vm)
+    vm = _require_vm_at_revision(state, body.uuid, body.expect_revision, Action.REVERT)
+    if reason := vm_activities.blocker(state, vm, Action.REVERT, only=[Activity.REVERT]):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="snapshot")
+    vm_activities.check(state, vm, Action.REVERT)
     old = _require_snapshot(vm, body.snapshot)
     if old.state is not SnapshotState.READY:
         raise Refused(
@@ -196,7 +192,7 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
     return _put(state, replace(vm, snapshots=left or UNSET))
 
 
-def volume_change_blocker(vm: VmRecord, spec: VmSpec, level: int) -> str:
+def volume_change_blocker(state: ClusterState, vm: VmRecord, spec: VmSpec, level: int) -> str:
     """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
 
     A volume that a snapshot includes must stay attached. A revert would reattach the volume,
@@ -217,16 +213,9 @@ def volume_change_blocker(vm: VmRecord, spec: VmSpec, level: int) -> str:
                 "the snapshots first"
             )
     # A snapshot that has yet to be taken might or might not include a new volume.
-    return snapshot_work_blocker(vm)
-
-
-def snapshot_work_blocker(vm: VmRecord) -> str:
-    """Return a reason to wait while a snapshot is being taken, deleted or reverted to, or ''."""
-    is_busy = vm.reverting_to is not None or any(
-        snapshot.state in {SnapshotState.CREATING, SnapshotState.DELETING}
-        for snapshot in vm.kept_snapshots
+    return vm_activities.blocker(
+        state, vm, Action.CHANGE_VOLUMES, only=[Activity.REVERT, Activity.SNAPSHOT]
     )
-    return f"a snapshot operation of VM {vm.name} is in progress: wait for it" if is_busy else ""
 
 
 def with_later_volumes(old: VmRecord, new: VmRecord) -> VmRecord:
@@ -278,13 +267,14 @@ def _require_snapshot(vm: VmRecord, name: str) -> SnapshotRecord:
     return snapshot
 
 
-def _require_vm_at_revision(state: ClusterState, uuid: str, revision: int) -> VmRecord:
+def _require_vm_at_revision(
+    state: ClusterState, uuid: str, revision: int, action: Action
+) -> VmRecord:
     vm = permits.require_vm(state, uuid)
-    if vm.deleting:
-        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted", field="name")
+    vm_activities.check(state, vm, action, only=[Activity.DELETION])
     if vm.revision != revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
-    permits.check_idle(state, vm)
+    vm_activities.check(state, vm, action, only=EXCLUSIVE)
     return vm
 
 

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
-from blixard.state.vm.permits import busy_message
 
 
 def transferred_images(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
@@ -43,7 +44,7 @@ def transfer_blocker(state: ClusterState, vm: VmRecord) -> str:
 
     :param vm: the VM's record with the other changes of the same request already applied.
     """
-    if reason := busy_message(state, vm):
+    if reason := vm_activities.blocker(state, vm, Action.TRANSFER, ignoring=CHECKED_FIRST):
         return reason
     if vm.detaching is UNSET:
         return ""

@@ -14,12 +14,14 @@ from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, deletion_protection, permits
+from blixard.state.vm import deletion_protection, permits
 from blixard.state.vm.detached_volumes import without_reattached
 
 RuleResult = tuple[ClusterState, str]
@@ -196,8 +198,7 @@ def _grow(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterSt
     """Return the state with the volume grown, also in the spec of the VM that holds the volume."""
     vm = state.vm_by_volume(volume.name)
     if vm is not None:
-        permits.check_idle(state, vm)
-        clones.check_not_being_read(state, vm)
+        vm_activities.check(state, vm, Action.GROW_VOLUME, ignoring=CHECKED_FIRST)
     state = _put(state, _with_size(volume, size_mib))
     if vm is None:
         return state

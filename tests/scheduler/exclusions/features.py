@@ -105,7 +105,7 @@ def clone(s: Scenario) -> None:
 
 
 def clone_by_reflink(s: Scenario) -> None:
-    require_no(plain_copy_blocker(replace(s.vm, spec=replace(s.vm.spec, disks=()))))
+    require_no(plain_copy_blocker(s.state, replace(s.vm, spec=replace(s.vm.spec, disks=()))))
 
 
 def start_alone(s: Scenario) -> None:

@@ -36,7 +36,7 @@ def test_only_the_later_volume_can_be_detached(s: Scenario) -> None:
         with pytest.raises(BlixardError, match="include volume data"):
             s.update(disks=disks)
     assert volume_change_blocker(
-        s.vm, replace(s.vm.spec, disks=(data,)), c.SNAPSHOT_DISKS_LEVEL - 1
+        s.state, s.vm, replace(s.vm.spec, disks=(data,)), c.SNAPSHOT_DISKS_LEVEL - 1
     )
     s.update(disks=(data,))
     assert s.vm.snapshot_scopes is UNSET
