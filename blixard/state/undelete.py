@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.machine_layout import with_new_macs
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
@@ -35,18 +33,6 @@ def undelete(state: ClusterState, command: c.Command, body: UndeleteVm) -> tuple
 def undeleted_record(state: ClusterState, body: UndeleteVm) -> VmRecord:
     """Return the record that the command gives the VM."""
     vm = state.deleted_vms[body.uuid].vm
-    spec = replace(
-        vm.spec,
-        name=body.name,
-        nics=body.nics,
-        network_config=body.network_config,
-        security_groups=body.security_groups,
-        disks=body.disks,
-    )
-    home = vm.home if vm.home and vm.home in state.nodes else UNSET
-    undeleted = replace(
-        vm, name=body.name, spec=spec, home=home, revision=vm.revision + 1, was_undeleted=True
-    )
-    if vm.layout:
-        undeleted = replace(undeleted, layout=with_new_macs(vm.layout, vm.spec.nics, body.nics))
+    undeleted = retention.with_settings(state, vm, body.name, body)
+    undeleted = replace(undeleted, revision=vm.revision + 1, was_undeleted=True)
     return with_later_volumes(vm, undeleted) if vm.spec.disks else undeleted

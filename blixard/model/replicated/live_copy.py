@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.live_copy import LiveCopyStatus
+from blixard.model.vm import DiskSpec, NicSpec
 from blixard.model.volume import VolumeRecord
 
 
@@ -56,8 +59,22 @@ class FinishLiveCopy(Value, frozen=True, tag="finish_live_copy"):
     id: str
 
 
+class ReturningSettings(Value, frozen=True):
+    """The settings of a replaced VM that depend on resources which other VMs can take."""
+
+    nics: tuple[NicSpec, ...]
+    network_config: str
+    security_groups: tuple[str, ...]
+    disks: tuple[DiskSpec, ...]
+
+
 class CancelLiveCopy(Value, frozen=True, tag="cancel_live_copy"):
-    """Discards the copied disks, including the guest's writes to them."""
+    """Discards the copied disks, including the guest's writes to them.
+
+    `settings` has the interfaces, security groups and volumes that a replaced VM can still get. It
+    is always UNSET before ACTIVITIES_LEVEL.
+    """
 
     uuid: str
     id: str
+    settings: ReturningSettings | UnsetType = UNSET

@@ -15,6 +15,7 @@ from blixard.scheduler.vm import addresses, labels, nics
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
 from blixard.state.liveness import unreachable_reason
+from blixard.state.network.security_groups import is_ambiguous_mac
 from blixard.state.network.usage import networks_on, supports_forwards
 from blixard.state.pools.disks import is_shared, volume_disk
 from blixard.state.vm.forwards import forwarded_ports
@@ -48,7 +49,7 @@ def plan_undelete(
     new_nics: tuple[NicSpec, ...] = ()
     if not without_nics:
         # Never connect a VM that has lost a group: without any group, its traffic is unfiltered.
-        if missing := [*warnings, *_missing_networks(state, vm)]:
+        if missing := [*warnings, *missing_networks(state, vm)]:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{missing[0]}: create it again, or undelete the VM without network interfaces",
@@ -102,7 +103,8 @@ def _check_retained(deleted: DeletedVmRecord) -> None:
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="name", retry_after=1.0)
 
 
-def _missing_networks(state: ClusterState, vm: VmRecord) -> list[str]:
+def missing_networks(state: ClusterState, vm: VmRecord) -> list[str]:
+    """Return a message for each interface whose network the VM can no longer use."""
     usable = {
         name
         for name in networks_on(state, state.nodes[vm.node])
@@ -131,7 +133,7 @@ def _reclaim_nics(state: ClusterState, vm: VmRecord, name: str) -> tuple[NicSpec
             for forward in nic.forwards or ()
             if forward.host_port not in used_ports and supports_forwards(state, nic.network)
         )
-        mac = "" if nic.mac in state.macs else nic.mac
+        mac = "" if nic.mac in state.macs or is_ambiguous_mac(state, vm, nic.mac) else nic.mac
         wanted.append(replace(nic, mac=mac, address=address, forwards=forwards or UNSET))
     with_macs = nics.assign_macs(state, name, wanted, ())
     nics.check_nics(state, node, None, with_macs)

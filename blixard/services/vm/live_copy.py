@@ -6,8 +6,9 @@ from msgspec import UNSET
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.replicated.live_copy import CancelLiveCopy, LiveCopy
+from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.vm.live_copy import plan_cancellation
 from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
 
@@ -21,22 +22,23 @@ async def cancel_live_copy(
         vm = ctx.node_ctx.vm(request.name)
         if vm.live_copy is UNSET or vm.deleting:
             return Decision(body=None)
-        effect = _describe_cancellation(vm, vm.live_copy)
+        body, warnings = plan_cancellation(state, vm, vm.live_copy)
+        effect = "\n".join((_describe_cancellation(vm, vm.live_copy), *warnings))
         if not (request.discard_writes or request.dry_run):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{effect}. Set discard_writes to confirm",
+                f"{'; '.join(effect.splitlines())}. Set discard_writes to confirm",
                 field="discard_writes",
                 reason=Reason.LIVE_COPY,
             )
-        return Decision(body=CancelLiveCopy(vm.uuid, vm.live_copy.id), memo=effect.encode())
+        return Decision(body=body, memo=effect.encode())
 
     if request.dry_run:
         ctx.dry_run((planned := decide(ctx.node_ctx.state)).body)
         memo = planned.memo
     else:
         memo = outcome.memo if (outcome := await ctx.commit(decide)) else b""
-    return r.CancelLiveCopyReply(changed=bool(memo), warnings=(memo.decode(),) if memo else ())
+    return r.CancelLiveCopyReply(changed=bool(memo), warnings=tuple(memo.decode().splitlines()))
 
 
 def _describe_cancellation(vm: VmRecord, copy: LiveCopy) -> str:

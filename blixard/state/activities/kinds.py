@@ -101,6 +101,7 @@ class Resource(StrEnum):
 
     BACKUP = "the backup that is read"
     OLD_DISK = "the old disk"
+    POOL = "the pools of the replaced disks"
     STAGING = "the staged files"
     VOLUME_FILE = "the files of the volumes"
 

@@ -68,6 +68,12 @@ def _source_backup(vm: VmRecord) -> Iterable[str]:
     return ()
 
 
+def _replaced_pools(vm: VmRecord) -> Iterable[str]:
+    if vm.live_copy and (replaced := vm.live_copy.replaced):
+        return [replaced.pool, *(volume.location.pool for volume in replaced.volumes)]
+    return ()
+
+
 def _recovered_volumes(vm: VmRecord) -> Iterable[str]:
     return [disk.volume for disk in vm.spec.disks] if vm.recovering else ()
 
@@ -91,6 +97,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.live_copy is not UNSET,
         reserves={
             Resource.BACKUP: _source_backup,
+            Resource.POOL: _replaced_pools,
             Resource.STAGING: lambda vm: [vm.live_copy.replaced_id] if vm.live_copy else (),
             Resource.VOLUME_FILE: lambda vm: vm.live_copy.volumes if vm.live_copy else (),
         },

@@ -16,9 +16,10 @@ from blixard.model.replicated.live_copy import (
     ReplacedVm,
     ReportLiveCopy,
 )
+from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
 from blixard.state.activities import vm_activities
-from blixard.state.activities.kinds import CHECKED_FIRST, Action
+from blixard.state.activities.kinds import CHECKED_FIRST, Action, Resource
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
@@ -40,6 +41,23 @@ def check(state: ClusterState, body: c.Body) -> None:
             raise Refused(
                 Code.FAILED_PRECONDITION, message, field="backups", reason=Reason.LIVE_COPY
             )
+    if isinstance(body, DropPool | PutPool) and state.level >= c.ACTIVITIES_LEVEL:
+        _check_pool(state, body)
+
+
+def _check_pool(state: ClusterState, body: DropPool | PutPool) -> None:
+    name = body.name if isinstance(body, DropPool) else body.spec.name
+    if users := [
+        vm.name
+        for vm in state.vms.values()
+        if name in vm_activities.reserved([vm], Resource.POOL)
+        if isinstance(body, DropPool) or not body.spec.includes(vm.node)
+    ]:
+        message = (
+            f"pool {name} holds the earlier disks of VM {min(users)}: wait until the VM's live "
+            "restore has finished"
+        )
+        raise Refused(Code.FAILED_PRECONDITION, message, field="name", reason=Reason.LIVE_COPY)
 
 
 def as_replaced(state: ClusterState, vm: VmRecord, volume_uuids: tuple[str, ...]) -> ReplacedVm:
@@ -83,17 +101,30 @@ def cancel(state: ClusterState, command: c.Command, body: CancelLiveCopy) -> Rul
     discarded = tuple(volume.uuid for volume in volumes)
     # After a takeover, the earlier disks are on another host. The VM stays, with lost disks.
     replaced = copy.replaced or as_replaced(state, vm, discarded)
-    state = restores.without_vm(state, vm, discarded)
-    for volume in replaced.volumes:
-        kept = replace(as_created(volume), revision=volume.revision + 1)
-        state = replace(state, volumes=state.volumes.insert(kept.name, kept))
-    earlier = msgspec.msgpack.decode(replaced.record, type=VmRecord)
+    state, earlier = without_copy(state, vm, replaced)
     restoring = Restoring(copy.replaced_id, store="", backup="", volumes=discarded)
     returning = replace(_returning(state, earlier, vm.name), restoring=restoring)
-    state, _ = lifecycle.create(state, command, c.CreateVm(vm=returning))
+    if body.settings is not UNSET:
+        returning = retention.with_settings(state, returning, vm.name, body.settings)
+        returning = replace(returning, platform=vm.platform)  # The earlier baseline may be gone.
+    is_placed = command.level >= c.ACTIVITIES_LEVEL
+    state, _ = lifecycle.create(state, command, c.CreateVm(vm=returning), is_placed=is_placed)
     state = restores.inherit_revisions(state, vm)
     returned = retention.with_known_damage(state, state.vms[vm.uuid], earlier)
     return vm_table.put(state, returned), vm.uuid
+
+
+def without_copy(
+    state: ClusterState, vm: VmRecord, replaced: ReplacedVm
+) -> tuple[ClusterState, VmRecord]:
+    """Return the state without the VM but with the replaced volumes, and the replaced record."""
+    assert vm.live_copy is not UNSET
+    copied = filter(None, map(state.volumes.get, vm.live_copy.volumes))
+    state = restores.without_vm(state, vm, tuple(volume.uuid for volume in copied))
+    for volume in replaced.volumes:
+        kept = replace(as_created(volume), revision=volume.revision + 1)
+        state = replace(state, volumes=state.volumes.insert(kept.name, kept))
+    return state, msgspec.msgpack.decode(replaced.record, type=VmRecord)
 
 
 def _returning(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:

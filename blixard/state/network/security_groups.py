@@ -113,7 +113,17 @@ def _check_network(state: ClusterState, name: str, field: str) -> None:
 
 
 def _check_mac(state: ClusterState, vm: VmRecord, mac: str, field: str) -> None:
-    """Refuse a MAC address that security groups could confuse with another interface's address.
+    if is_ambiguous_mac(state, vm, mac):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{mac} differs only in its first byte from the address of another interface, so "
+            "security groups could not distinguish the interfaces: choose another MAC address",
+            field=field,
+        )
+
+
+def is_ambiguous_mac(state: ClusterState, vm: VmRecord, mac: str) -> bool:
+    """Return whether security groups could confuse a MAC address with that of another interface.
 
     Security groups identify a tap device by its MAC address, which libvirt derives from the last
     five bytes of the guest's MAC address. Two guest addresses that differ only in the first byte
@@ -123,9 +133,5 @@ def _check_mac(state: ClusterState, vm: VmRecord, mac: str, field: str) -> None:
     for similar in {f"{first:02x}{mac[2:]}" for first in range(0, 256, 2)} - {mac}:
         others = [state.vms[uuid] for uuid in state.macs.get(similar, ()) if uuid != vm.uuid]
         if (similar in own or others) and any(user.spec.security_groups for user in (vm, *others)):
-            raise Refused(
-                Code.FAILED_PRECONDITION,
-                f"{mac} differs only in its first byte from the address of another interface, so "
-                "security groups could not distinguish the interfaces: choose another MAC address",
-                field=field,
-            )
+            return True
+    return False

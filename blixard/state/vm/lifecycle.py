@@ -53,10 +53,14 @@ from blixard.state.vm.volumes import attach_volumes
 RuleResult = tuple[ClusterState, str]
 
 
-def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleResult:
+def create(
+    state: ClusterState, command: c.Command, body: c.CreateVm, *, is_placed: bool = False
+) -> RuleResult:
     """Create a VM.
 
     Its name and UUID must be free, its image must exist, and it must fit on its node.
+
+    :param is_placed: the VM is already on its node, so placement groups cannot refuse the node.
     """
     vm = body.vm
     if (other := state.vm(vm.name)) is not None:
@@ -85,7 +89,8 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
     if command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_image_references(state, None, vm)
     _check_fits(state, vm.node, vm.spec)
-    if vm.clone_of is UNSET and not vm.was_undeleted:  # Otherwise a disk determines the node.
+    # Otherwise a disk determines the node.
+    if vm.clone_of is UNSET and not (vm.was_undeleted or is_placed):
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
     vm = clone_targets.with_checked_target(state, command, vm)

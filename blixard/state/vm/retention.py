@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from blixard.model.deleted_vm import RETAINED_SNAPSHOTS_LEVEL
 from blixard.model.errors import Code
+from blixard.model.machine_layout import with_new_macs
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import (
     DeletedVmRecord,
@@ -20,6 +21,7 @@ from blixard.model.replicated.deleted_vms import (
     SetVmRetention,
     UndeleteVm,
 )
+from blixard.model.replicated.live_copy import ReturningSettings
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
@@ -139,6 +141,23 @@ def at_rest(vm: VmRecord, level: int) -> VmRecord:
         live_change=UNSET,
         awaited_addresses=UNSET,
     )
+
+
+def with_settings(
+    state: ClusterState, vm: VmRecord, name: str, settings: UndeleteVm | ReturningSettings
+) -> VmRecord:
+    """Return a deleted or replaced VM with the settings that were planned for its return."""
+    spec = replace(
+        vm.spec,
+        name=name,
+        nics=settings.nics,
+        network_config=settings.network_config,
+        security_groups=settings.security_groups,
+        disks=settings.disks,
+    )
+    home = vm.home if vm.home and vm.home in state.nodes else UNSET
+    layout = with_new_macs(vm.layout, vm.spec.nics, spec.nics) if vm.layout else UNSET
+    return replace(vm, name=name, spec=spec, home=home, layout=layout)
 
 
 def with_known_damage(state: ClusterState, retained: VmRecord, vm: VmRecord) -> VmRecord:
