@@ -64,6 +64,7 @@ class HostShutdown:
         _log.info("the host is shutting down", seconds=plan.seconds, ordered=plan.is_ordered)
         limit = max(plan.seconds, self._node.settings.ha.lease_seconds) + EXIT_SECONDS
         notify(f"EXTEND_TIMEOUT_USEC={int(limit * 1e6)}", "STATUS=shutting the guests down")
+        runtime.operation_loop.begin_shutdown()
         if runtime.lease_loop is not None:
             runtime.lease_loop.announce_shutdown()
         work = [runtime.shutdown_report_loop.report(is_shutting_down=True), self._follow_peers()]

@@ -264,7 +264,7 @@ class NodeRuntime:
             at_once=settings.backup.scheduled_at_once,
             on_failure=on_failure,
         )
-        self._operation_loop = OperationLoop(self.node_ctx.backup_ports, on_failure=on_failure)
+        self.operation_loop = OperationLoop(self.node_ctx.backup_ports, on_failure=on_failure)
         self._drill_loop = DrillLoop(
             self.node_ctx,
             self.pipeline.unary,
@@ -397,7 +397,7 @@ class NodeRuntime:
         self._offsite_loop.start()
         self._findings_loop.start()
         self._schedule_loop.start()
-        self._operation_loop.start()
+        self.operation_loop.start()
         self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
@@ -415,7 +415,7 @@ class NodeRuntime:
                 self.shutdown_report_loop,
                 self._offsite_loop,
                 self._findings_loop,
-                self._operation_loop,
+                self.operation_loop,
                 self._schedule_loop,
                 self._drill_loop,
                 self.health_loop,

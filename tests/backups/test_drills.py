@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import UNSET
@@ -12,7 +13,7 @@ from blixard.client.aio import AsyncClient
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.drill import DrillSchedule
-from blixard.model.errors import Code, Reason
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import SetVmRetention
@@ -20,6 +21,8 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.scheduler.backup.drills import next_drill
+from blixard.services.backup import drill_host
+from blixard.services.base.node_context import NodeContext
 from blixard.state import codec
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backup_operations import client_of, problems
@@ -31,6 +34,7 @@ from tests.support.vm.backups import (
     store_files,
     store_path,
 )
+from tests.support.vm.live_copies import hold
 from tests.system.permissions.test_actions import set_policy
 
 _S = OperationState
@@ -165,6 +169,41 @@ async def test_an_interrupted_drill_removes_its_vm_and_has_no_verdict(
     operation = await client_of(node).wait_operation(vm.drill.operation)
     assert operation.state is (_S.CANCELLED if event in {"cancel", "drain"} else _S.FAILED)
     await until_removed(node)
+    assert not node.state.drills
+
+
+async def test_a_node_that_cannot_start_guests_does_not_condemn_the_backup(
+    node: InProcessNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(drill_host, "START_SECONDS", 0.1)
+    hold(node, "start")
+    assert "the drill has no result" in (await drill(client, timeout_seconds=1)).message
+    assert not node.state.drills
+
+
+@pytest.mark.parametrize("fault", ["has_disk_error", "agent_connected", "shutdown"])
+async def test_a_timeout_that_the_host_explains_does_not_condemn_the_backup(
+    node: InProcessNode, client: AsyncClient, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    async def time_out(node_ctx: NodeContext, request: r.WaitVmRequest) -> None:
+        await node.runtime.vm_loops.stop_reconciling()
+        vm, backend = node.vm(request.name), node_ctx.hypervisor()
+        await node.propose(
+            c.ReportVm(uuid=vm.uuid, report=replace(vm.report, agent_connected=False))
+        )
+        observed = replace(
+            await backend.observe(vm.uuid),
+            has_disk_error=fault == "has_disk_error",
+            agent_connected=fault == "agent_connected",
+        )
+        monkeypatch.setattr(backend, "observe", AsyncMock(return_value=observed))
+        if fault == "shutdown":
+            await node.runtime.shutdown_report_loop.report(is_shutting_down=True)
+        raise BlixardError(Code.DEADLINE_EXCEEDED, "timed out")
+
+    monkeypatch.setattr("blixard.services.backup.drill.wait_vm", time_out)
+    operation = await drill(client)
+    assert operation.state is _S.CANCELLED or "the drill has no result" in operation.message
     assert not node.state.drills
 
 

@@ -25,6 +25,9 @@ from blixard.reconcile.backup.create import BackupResult
 from blixard.reconcile.backup.operations import OperationRun, interrupted_message
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.quota import within_quota
+from blixard.state.activities import node_activities
+from blixard.state.activities.kinds import Activity, Fate, NodeAction
+from blixard.state.activities.traits import TRAITS
 from blixard.state.backup.operations import absence_reason
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -36,6 +39,7 @@ ABANDON_AFTER_MS = 120_000
 
 A backup needs no quorum while it copies, so a brief partition should not discard hours of work.
 """
+_ACTIVITIES = {OperationKind.BACKUP_VM: Activity.BACKUP, OperationKind.DRILL_BACKUP: Activity.DRILL}
 
 
 def abandoned(state: ClusterState, now_ms: int) -> Iterator[BackupOperationRecord]:
@@ -54,6 +58,7 @@ class OperationLoop:
         self._ports, self._on_failure = ports, on_failure
         self._operations = ports.operations
         self._tasks: list[asyncio.Task[None]] = []
+        self._is_shutting_down = False
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started and the backend must be open."""
@@ -66,26 +71,41 @@ class OperationLoop:
         await cancel_and_wait_all(self._tasks)
         await self._operations.close()
 
+    def begin_shutdown(self) -> None:
+        """Cancel the work that a host shutdown cancels, now and later. This needs no quorum."""
+        self._is_shutting_down = True
+        self._stop_unwanted_work()
+
     async def _control_work(self) -> None:
         state = self._ports.state
         async for _ in self._ports.watch(lambda: (state().backup_operations, state().cordons)):
-            for run in self._operations.runs.values():
-                if operation := state().backup_operations.get(run.id):
-                    self._stop_if_unwanted(run, operation)
+            self._stop_unwanted_work()
             self._resume_backups()
+
+    def _stop_unwanted_work(self) -> None:
+        for run in self._operations.runs.values():
+            if operation := self._ports.state().backup_operations.get(run.id):
+                self._stop_if_unwanted(run, operation)
 
     def _stop_if_unwanted(
         self, run: OperationRun[object], operation: BackupOperationRecord
     ) -> None:
-        is_drill = operation.kind is OperationKind.DRILL_BACKUP
         if operation.cancel:
             run.cancel()
         elif operation.ended and run.ending is None:
             message = f"operation {operation.id} has {operation.state}: {operation.message}"
             error = BlixardError(Code.FAILED_PRECONDITION, message)
             run.stop(operation.state, operation.message, error)
-        elif is_drill and operation.drill is None and operation.node in self._ports.state().cordons:
-            run.cancel(f"node {operation.node} was cordoned")
+        elif operation.drill is None and (reason := self._cancellation_reason(operation)):
+            run.cancel(reason)
+
+    def _cancellation_reason(self, operation: BackupOperationRecord) -> str:
+        activity = _ACTIVITIES.get(operation.kind)
+        if self._is_shutting_down and activity and TRAITS[activity].at_shutdown is Fate.CANCELLED:
+            return f"the host of node {operation.node} was shut down"
+        if activity is Activity.DRILL:
+            return node_activities.blocker(self._ports.state(), operation.node, NodeAction.DRILL)
+        return ""
 
     def _resume_backups(self) -> None:
         for operation in list(self._operations.unattended()):

@@ -38,6 +38,7 @@ from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, until_begun
 from blixard.scheduler.backup.drills import passed_result, temporary_spec
 from blixard.scheduler.vm.machine_layout import restored_layout
+from blixard.services.backup.drill_host import check_host, wait_for_start
 from blixard.services.backup.operations import call_key, restore_record
 from blixard.services.backup.restore import decode_spec, write_and_commit
 from blixard.services.backup.restore_files import RestoreWriter
@@ -216,10 +217,11 @@ class _Drill:
             console_text=text,
             timeout_seconds=self._timeout_seconds,
         )
+        await wait_for_start(self._node_ctx, request.name)
         try:
             await wait_vm(self._node_ctx, request)
         except BlixardError as error:
-            self._check_vm_exists(request.name)
+            await check_host(self._node_ctx, request.name)
             if error.code is Code.DEADLINE_EXCEEDED:
                 message = f"the guest did not boot: waited {self._timeout_seconds} s for {awaited}"
                 raise _DrillFailedError(message) from error
@@ -241,16 +243,12 @@ class _Drill:
             async with aclosing(self._node_ctx.hypervisor().run_in_guest(uuid, command)) as outputs:
                 (status,) = [item async for item in outputs if isinstance(item, GuestExit)]
         except BlixardError as error:
-            self._check_vm_exists(temporary_name(run.id))
+            await check_host(self._node_ctx, temporary_name(run.id))
             raise _DrillFailedError(f"the command {argv[0]} failed: {error.message}") from error
         if status.signal:
             raise _DrillFailedError(f"the command {argv[0]} was killed by signal {status.signal}")
         if status.exit_code:
             raise _DrillFailedError(f"the command {argv[0]} exited with code {status.exit_code}")
-
-    def _check_vm_exists(self, name: str) -> None:
-        if (vm := self._node_ctx.state.vm(name)) is None or vm.deleting:
-            raise BlixardError(Code.NOT_FOUND, f"the temporary VM {name} was deleted")
 
     async def _wait_for_removal(self, name: str, volumes: list[str]) -> None:
         node_ctx = self._node_ctx

@@ -68,7 +68,8 @@ class DrillLoop:
         paused = node_activities.blocker(state, self._node_ctx.node, NodeAction.RUN_SCHEDULES)
         if paused or not any(schedule.spec.drill for schedule in state.schedules.values()):
             return ()
-        return state.schedules, state.runs, state.backup_operations, state.cordons
+        blocker = node_activities.blocker(state, self._node_ctx.node, NodeAction.DRILL)
+        return state.schedules, state.runs, state.backup_operations, bool(blocker)
 
     async def _run(self) -> None:
         node_ctx = self._node_ctx

@@ -290,7 +290,7 @@ NODE_ADMISSIONS: Mapping[NodeAction, Admission[NodeActivity]] = {
         refused=(_N.CORDON,), admitted=(_N.HOST_SHUTDOWN, _N.RECOVERY_PAUSE)
     ),
     NodeAction.DRILL: Admission(
-        refused=(_N.CORDON,), admitted=(_N.HOST_SHUTDOWN, _N.RECOVERY_PAUSE)
+        refused=(_N.CORDON, _N.HOST_SHUTDOWN), admitted=(_N.RECOVERY_PAUSE,)
     ),
     NodeAction.RUN_SCHEDULES: Admission(
         waits=(_N.RECOVERY_PAUSE,), admitted=(_N.CORDON, _N.HOST_SHUTDOWN)

@@ -90,7 +90,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.drill is not UNSET,
         reserves={},
         disks=Disks.WHOLE,
-        at_shutdown=Fate.FAILS,
+        at_shutdown=Fate.CANCELLED,
         at_removal=Fate.FAILS,
     ),
     Activity.LIVE_COPY: Traits(
