@@ -79,6 +79,8 @@ def return_blocker(
         return f"node {old_disk.node} has left the cluster: join that node again first"
     is_fenced = host_is_off or vm.is_handed_over
     action = Action.RETURN_FENCED if host_is_off else Action.RETURN
+    if host_is_off and state.level < c.ACTIVITIES_LEVEL:
+        action = Action.FAIL_OVER_FENCED
     # These activities matter only while the guest has yet to be ended.
     later = (Activity.HANDOVER, Activity.RESTORE, Activity.DISK_MOVE, *CLONE_SOURCES)
     return (
@@ -160,7 +162,8 @@ def transfer(
     )
     report = replace(new.report, message=f"returning to old disk {old_disk.id}")
     # The old disk supersedes any restored or blank disk that the former node had yet to install.
-    new = vm_activities.after_leaving_disks(new)
+    kept = [Activity.LIVE_COPY] if state.level < c.ACTIVITIES_LEVEL else []
+    new = vm_activities.after_leaving_disks(new, ignoring=kept)
     new = replace(new, root_disk_created=UNSET, firmware_state=without_losses(vm))
     return vm_table.put(state, replace(new, recovery=recovery, report=report))
 

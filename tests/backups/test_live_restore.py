@@ -18,6 +18,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import Reason
 from blixard.model.pool import PoolSpec
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.vm import DesiredState, DiskSpec, SnapshotState, VmState, WaitCondition
 from blixard.model.volume import VolumeState
 from blixard.reconcile.live_copy import session
@@ -33,6 +34,7 @@ from tests.support.vm.backups import (
     delete,
     disks,
     expect_error,
+    list_backups,
     restore,
     seeded_bytes,
     store_files,
@@ -151,6 +153,7 @@ async def test_damaged_chunk_is_never_served_and_a_repair_continues(node: InProc
     assert await read_export(node, "copy", 1, HEAD) is None
     assert await read_export(node, "copy", 0, HEAD) == heads(node)[0]
     await node.until(lambda: "damaged" in copy_error(node, "copy"))
+    assert (await list_backups(node)).backups[0].verdict is PointVerdict.DAMAGED
     pack.write_bytes(intact)
     await finish(node, "copy")
     assert disks(node, "copy") == disks(node)

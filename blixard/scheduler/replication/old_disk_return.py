@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
@@ -78,6 +79,11 @@ def plan_return(
         return_blocker(state, vm, old_disk, host_is_off=host_is_off)
         or access_blocker(state, pools.values(), old_disk.node)
     ):
+        if advice := return_after_cancellation(state, vm, key):
+            message = f"the disks of VM {vm.name} are still being copied. {advice}"
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, message, field="old_disk", reason=Reason.LIVE_COPY
+            )
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="old_disk")
     if starts is None:
         starts = vm.power is not Power.STOPPED and not has_shut_itself_down(state, vm)
@@ -136,6 +142,8 @@ def _data_risks(
 
 def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) -> Iterator[str]:
     attached = {disk.volume for disk in vm.spec.disks}
+    if vm.live_copy:
+        yield "the live copy ends, and the guest's writes since its start are lost"
     if rollback := _intact_disks_note(vm, pools):
         yield rollback
     for name in sorted(attached - pools.keys()):
@@ -156,6 +164,27 @@ def _intact_disks_note(vm: VmRecord, pools: dict[str, str]) -> str:
         if damaged and name in pools and name not in damaged
     ]
     return f"the return also rolls back {' and '.join(intact)}" if intact else ""
+
+
+def return_after_cancellation(state: ClusterState, vm: VmRecord, key: str = "") -> str:
+    """Return a sentence on the way to an old disk, if only a live copy is in the way; else ''.
+
+    :param key: the old disk's ID; '' for the best copy on the nodes.
+    """
+    # The cancellation of any other copy deletes the VM.
+    if not (vm.live_copy and (vm.live_copy.is_takeover or vm.live_copy.replaced)):
+        return ""
+    best = best_point(recorded_points(state, vm, state.clock_ms))
+    old_disk = state.old_disks.get(key or (best.id if best else ""))
+    host_is_off = bool(unreachable_reason(state, vm.node))
+    if old_disk is None or not return_blocker(state, vm, old_disk, host_is_off=host_is_off):
+        return ""
+    if return_blocker(state, replace(vm, live_copy=UNSET), old_disk, host_is_off=host_is_off):
+        return ""
+    return (
+        f"To return to the old disk on {old_disk.node}, first end the copy with vm cancel-copy, "
+        f"which discards the guest's new writes, and then use vm recover --old-disk {old_disk.id}"
+    )
 
 
 def return_advice(

@@ -31,6 +31,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.live_copy.source import CopyJob
 from blixard.services.backup.restore_files import write_runs
+from blixard.services.backup.selection import recording_damage
 from blixard.services.base.node_context import NodeContext
 
 HEAD_START_SECONDS_PER_GIB = 0.8
@@ -92,8 +93,11 @@ class BackupSource:
             raise
 
     async def copy(self, job: CopyJob) -> None:
-        async with self._node_ctx.backups.open_store(self._store) as handle:
-            with self._damage_errors():
+        with self._damage_errors():
+            async with (
+                self._node_ctx.backups.open_store(self._store) as handle,
+                recording_damage(handle, self._label),
+            ):
                 body, reader = await handle.run(self._body_in), await handle.run(open_reader)
                 volumes = body.volumes[: len(self._copy.volumes)]
                 contents = [body.root, *(volume.content for volume in volumes)]

@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.backups.manifest import Manifest
+from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
@@ -43,7 +43,12 @@ from blixard.services.backup.operations import (
 )
 from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.backup.restore_plan import RestorePlan
-from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.backup.selection import (
+    damaged_backup_error,
+    read_manifest,
+    recording_damage,
+    select_backup,
+)
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm, policy_labels
@@ -117,7 +122,10 @@ class RestoreService:
         steps: RestoreSteps,
     ) -> r.RestoreVmProgress:
         node_ctx = ctx.node_ctx
-        async with node_ctx.backups.open_store(backup.store) as handle:
+        async with (
+            node_ctx.backups.open_store(backup.store) as handle,
+            recording_damage(handle, label_of(backup)),
+        ):
             manifest = await read_manifest(handle, backup)
             spec = replace(
                 decode_spec(manifest),

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.backups import marks
 from blixard.backups.catalog import with_verdicts
 from blixard.backups.manifest import BackupLabel, Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.search import search_stores
-from blixard.backups.store_handle import StoreHandle
+from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.backups.verifying import DamageAssessor
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point
@@ -178,3 +181,19 @@ def _selection_warnings(
             f"{backup_choice.describe_origin(newest, cluster_id)}: to restore that backup, give "
             "its ID"
         )
+
+
+@asynccontextmanager
+async def recording_damage(handle: StoreHandle, label: BackupLabel) -> AsyncIterator[None]:
+    """Mark a backup whose data turns out to be damaged, so that the next restore avoids it."""
+
+    def assess(store: OpenStore) -> None:
+        if not marks.backup_damage(store.directory, label):
+            DamageAssessor(store.chunks).check(label)
+
+    try:
+        yield
+    except CorruptDataError:
+        with suppress(BlixardError):  # The damage matters more than a failure to record it.
+            await handle.run(assess)
+        raise

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.vm import Power, VmState
+from blixard.scheduler.replication.old_disk_return import return_after_cancellation
 from blixard.services.problems.facts import Facts
 from blixard.state.liveness import unreachable_since
 
@@ -17,6 +18,8 @@ def stalled(facts: Facts) -> Iterator[Problem]:
             continue
         if (status := vm.live_copy.status).error:
             is_down = vm.power is Power.RUNNING and vm.state is not VmState.RUNNING
+            # A replaced VM gets its own disks back, which are newer than any old disk.
+            way_back = "" if vm.live_copy.replaced else return_after_cancellation(facts.state, vm)
             yield Problem(
                 kind=ProblemKind.LIVE_COPY_STALLED,
                 subject=f"vm/{vm.name}",
@@ -24,7 +27,8 @@ def stalled(facts: Facts) -> Iterator[Problem]:
                 summary=f"the live {status.kind} of VM {vm.name} is not advancing",
                 detail=status.error,
                 remedy=f"remove the cause, and node {vm.node} then continues. If the source "
-                f"is lost, 'blixard vm cancel-copy {vm.name} --dry-run' shows what giving up costs",
+                f"is lost, 'blixard vm cancel-copy {vm.name} --dry-run' shows what giving up costs"
+                + (way_back and f". {facts.privileged(way_back)}"),
                 node=vm.node,
                 tenant=vm.owner,
             )

@@ -14,7 +14,7 @@ from blixard.scheduler.backup.restore_advice import damaged_disks_advice, lost_h
 from blixard.scheduler.ha.coverage import keeps_quorum
 from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.replication.failover import plan_failover
-from blixard.scheduler.replication.old_disk_return import return_advice
+from blixard.scheduler.replication.old_disk_return import return_advice, return_after_cancellation
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
@@ -35,6 +35,8 @@ def for_lost_host(facts: Facts, vm: VmRecord) -> str:
         remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"
     elif advice := return_advice(facts.state, vm):
         remedy += f". Only if the host is powered off, {advice}"
+    elif advice := return_after_cancellation(facts.state, vm):
+        remedy += f". {advice} --host-is-off, but only if the host is powered off"
     elif command := _recover_command(facts, vm, host_is_off=True):
         remedy += f". Only if the host is powered off, run '{command}'"
         if not vm.location.is_shared:

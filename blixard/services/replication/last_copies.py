@@ -14,6 +14,7 @@ from blixard.scheduler.vm.update import DesiredVm
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.disk_checks import lost_disks
 from blixard.services.replication.recovery_points import check_deletion
+from blixard.state.activities import vm_activities
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes import removal
@@ -55,6 +56,8 @@ async def _check_deletion(
 
 
 async def _may_lack_disks(node_ctx: NodeContext, vm: VmRecord) -> bool:
+    if vm_activities.has_partial_disks(node_ctx.state, vm):
+        return True
     try:
         return vm.recovering or bool(await lost_disks(node_ctx, vm))
     except BlixardError:

@@ -228,8 +228,16 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
         admitted=(_A.DRILL, _A.FAILOVER, _A.RETURN, _A.CLONING, *_SNAPSHOT_WORK, *_BACKGROUND),
     ),
     Action.RETURN_FENCED: Admission(
-        refused=(_A.DELETION, _A.LIVE_COPY),
-        admitted=(_A.DRILL, *EXCLUSIVE, _A.CLONING, *CLONE_SOURCES, *_SNAPSHOT_WORK, *_BACKGROUND),
+        refused=(_A.DELETION,),
+        admitted=(
+            _A.LIVE_COPY,
+            _A.DRILL,
+            *EXCLUSIVE,
+            _A.CLONING,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
     ),
     Action.ASSIGN_ADDRESSES: Admission(
         refused=(_A.DELETION, *EXCLUSIVE),

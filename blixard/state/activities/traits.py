@@ -101,9 +101,10 @@ TRAITS: Mapping[Activity, Traits] = {
             Resource.STAGING: lambda vm: [vm.live_copy.replaced_id] if vm.live_copy else (),
             Resource.VOLUME_FILE: lambda vm: vm.live_copy.volumes if vm.live_copy else (),
         },
-        disks=Disks.WHOLE,
+        disks=Disks.PARTIAL,
         at_shutdown=Fate.RESUMES,
-        at_removal=Fate.RESUMES,
+        at_removal=Fate.ENDS,
+        field="live_copy",
     ),
     Activity.HANDOVER: Traits(
         is_active=lambda state, vm: vm.current_handover is not None,
@@ -132,7 +133,7 @@ TRAITS: Mapping[Activity, Traits] = {
     Activity.RESTORE: Traits(
         is_active=lambda state, vm: vm.restoring is not UNSET,
         reserves={Resource.STAGING: lambda vm: [vm.restoring.id] if vm.restoring else ()},
-        disks=Disks.WHOLE,
+        disks=Disks.PENDING,
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
         field="restoring",
@@ -154,7 +155,7 @@ TRAITS: Mapping[Activity, Traits] = {
     Activity.CLONING: Traits(
         is_active=lambda state, vm: vm.clone_of is not UNSET,
         reserves={Resource.VOLUME_FILE: lambda vm: vm.cloning.volumes if vm.cloning else ()},
-        disks=Disks.WHOLE,
+        disks=Disks.PENDING,
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),

@@ -96,6 +96,12 @@ def disks_doubt(state: ClusterState, vm: VmRecord, *, ignoring: Container[Activi
     return explain_disks(vm, activity) if activity else ""
 
 
+def has_partial_disks(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM's files lack data that an activity has yet to copy."""
+    partial = (activity for activity in _NOT_WHOLE if TRAITS[activity].disks is Disks.PARTIAL)
+    return _first_active(state, vm, partial, _ALL, ()) is not None
+
+
 def after_leaving_disks(vm: VmRecord, *, ignoring: Container[Activity] = ()) -> VmRecord:
     """Return the VM without the activities that cannot outlast the loss of their node."""
     fields = (

@@ -5,12 +5,16 @@ An old disk is the set of files that a VM left on its previous node in a failove
 
 from __future__ import annotations
 
+from collections.abc import Container
+from functools import partial
+
+from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
 from blixard.model.volume import VolumeState
 from blixard.state.activities import node_activities, vm_activities
-from blixard.state.activities.kinds import NodeAction
+from blixard.state.activities.kinds import Activity, NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
@@ -47,7 +51,9 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
     )
 
 
-def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
+def disks_at_risk_reason(
+    state: ClusterState, vm: VmRecord, ignoring: Container[Activity] = ()
+) -> str:
     """Return why the disks on the VM's own node may be lost, or '' if there is no such risk."""
     if unreachable := unreachable_reason(state, vm.node):
         return unreachable
@@ -55,7 +61,7 @@ def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
         return f"on node {vm.node}, {describe_damage(damage)}"
     if vm.report.state is VmState.FAILED:
         return f"the VM has failed on node {vm.node}"
-    if doubt := vm_activities.disks_doubt(state, vm):
+    if doubt := vm_activities.disks_doubt(state, vm, ignoring=ignoring):
         return doubt
     for disk in vm.spec.disks:
         if state.volumes[disk.volume].state is VolumeState.FAILED:
@@ -108,18 +114,23 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     complete, and if the promoted replica has turned out to be damaged. From OLD_DISK_RETURN_LEVEL
     on, an old disk counts at any risk to the VM's disks, unless a replica is at least as new.
     """
+    # The rule that removes a node stores this result.
+    ignored = (Activity.LIVE_COPY, Activity.RESTORE, Activity.CLONING)
+    risk_of = partial(
+        disks_at_risk_reason, state, ignoring=ignored if state.level < ACTIVITIES_LEVEL else ()
+    )
     reasons = {
         vm.name: reason
         for vm in vms_replicated_on(state, node)
-        if not has_equal_replica(state, vm, node) and (reason := disks_at_risk_reason(state, vm))
+        if not has_equal_replica(state, vm, node) and (reason := risk_of(vm))
     }
     for old in state.old_disks.values():
         vm = state.vms.get(old.vm)
         if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
             continue
         if vm.recovering or corrupt_disks(vm):
-            reasons[vm.name] = disks_at_risk_reason(state, vm)
+            reasons[vm.name] = risk_of(vm)
     for vm in vms_with_fallback_on(state, node) if state.level >= OLD_DISK_RETURN_LEVEL else ():
-        if reason := disks_at_risk_reason(state, vm):
+        if reason := risk_of(vm):
             reasons[vm.name] = reason
     return reasons

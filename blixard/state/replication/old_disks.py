@@ -72,6 +72,7 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
     data_at_ms = unreachable_since(state, vm.node) or state.clock_ms
     # A replica is never newer than its source, whatever the clocks of the nodes say.
     data_at_ms = max(data_at_ms, 0, *(replica.taken_at_ms for replica in vm.kept_standbys))
+    is_partial = state.level >= c.ACTIVITIES_LEVEL and vm_activities.has_partial_disks(state, vm)
     return OldDiskOrigin(
         data_at_ms=vm.recovery.copy_at_ms if vm.recovery and vm.recovering else data_at_ms,
         pools={
@@ -81,7 +82,7 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
         },
         image_sha256=vm.image_sha256,
         disk_bytes=vm.disk_bytes,
-        is_damaged=bool(known_damage(vm)),
+        is_damaged=is_partial or bool(known_damage(vm)),
         verification=lasting_verdict(vm, "the VM left the disks before they were verified"),
     )
 
