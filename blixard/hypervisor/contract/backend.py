@@ -170,6 +170,11 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the guest is paused because the file system of one of its disks is full."""
         return self.has_disk_error and NO_SPACE in self.reason
 
+    @property
+    def has_io_error(self) -> bool:
+        """Whether the guest is paused because of a disk error other than a full disk."""
+        return self.has_disk_error and not self.is_out_of_space
+
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
     """A prompt to observe one domain again, or all domains if ``resync`` is set (uuid is "").

@@ -20,13 +20,13 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import HaMode
 from blixard.model.replicated.commands import ChangeVm
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power, PowerAction
+from blixard.model.vm import Power, PowerAction, VmState
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import disks_of, node_blocker
-from blixard.state.pools.locks import has_io_error, shared_pools_of
+from blixard.state.pools.locks import shared_pools_of
 
 _log = structlog.get_logger(__name__)
 
@@ -43,7 +43,7 @@ class _Resume(NamedTuple):
 
 
 def _is_stuck(vm: VmRecord) -> bool:
-    return vm.settled and vm.power is Power.RUNNING and not vm.deleting and has_io_error(vm.report)
+    return vm.settled and vm.power is Power.RUNNING and vm.state is VmState.PAUSED
 
 
 class LostLockRecovery:
@@ -90,6 +90,9 @@ class LostLockRecovery:
             return
         if node_blocker(state, vm, vm.node):
             self._resumes.pop(vm.uuid, None)  # The outage explains why the guest paused again.
+            return
+        observed = await self._ports.backend.observe(vm.uuid)
+        if observed is None or not observed.has_io_error:
             return
         resume = self._resumes.get(vm.uuid)
         if resume is None or resume.power_generation < vm.power_generation:

@@ -72,8 +72,9 @@ class VmReporter:
         # would grow each time.
         if observed.streaming and report.state is not VmState.FAILED:
             notes.append(streaming_message(self._ports, record, observed))
+        if observed.has_io_error and report.state is VmState.PAUSED:
+            notes.append(lost_lock_advice(self._ports.state(), record))
         if not is_off(observed):
-            notes.append(lost_lock_advice(self._ports.state(), record, report))
             notes.append(self._ports.status_notes.get(self._uuid, ""))
             notes.append(self._ports.security_group_notes.get(self._uuid, ""))
         return replace(report, message="; ".join(filter(None, notes)))

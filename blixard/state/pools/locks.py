@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from blixard.model.ha import LeaseState
 from blixard.model.pool import PoolMount, PoolRecord
-from blixard.model.replicated.records import VmRecord, VmReport
-from blixard.model.vm import VmState
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import disks_of
@@ -82,14 +81,9 @@ def reset_wait_message(state: ClusterState, vm: VmRecord, now_ms: int, margin_ms
     return f"{_WAITING}, until the lease and the watchdog of node {source} have run out"
 
 
-def has_io_error(report: VmReport) -> bool:
-    """Return whether a guest is paused because of a disk error other than a full disk."""
-    return report.state is VmState.PAUSED and ": I/O error" in report.message
-
-
-def lost_lock_advice(state: ClusterState, vm: VmRecord, report: VmReport) -> str:
+def lost_lock_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return the remedy for a guest with shared disks that an I/O error has paused, or ''."""
-    if not (has_io_error(report) and shared_pools_of(state, vm)):
+    if not shared_pools_of(state, vm):
         return ""
     return (
         "if the guest stays paused while its pool is available, the file server has probably "

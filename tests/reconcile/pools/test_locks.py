@@ -19,7 +19,7 @@ from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.scheduler.ha.failover_time import FailoverTime, expected_failover_time
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.state.pools.failover import ha_warnings
-from blixard.state.pools.locks import has_io_error, is_waiting_for_lock, reset_wait_message
+from blixard.state.pools.locks import is_waiting_for_lock, reset_wait_message
 from tests.reconcile.pools.test_fencing import remount
 from tests.reconcile.pools.test_hosts import fail_over, hosts, root_file
 from tests.support.clusters.in_process_hosts import Hosts
@@ -134,7 +134,9 @@ async def test_a_paused_guest_resumes_when_its_pool_is_back(hosts: Hosts, tmp_pa
     vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
     (tmp_path / "nas").rename(tmp_path / "unmounted")
     await fail_io(hosts, vm.uuid)
-    await until(lambda: has_io_error(hosts.state.vms[vm.uuid].report), "the pause is reported")
+    await until(
+        lambda: "I/O error" in hosts.state.vms[vm.uuid].report.message, "the pause is reported"
+    )
     await until(lambda: hosts.state.pools["nas"].reports["n1"].problem, "the outage is reported")
     assert hosts.state.vms[vm.uuid].power_generation == vm.power_generation
     (tmp_path / "unmounted").rename(tmp_path / "nas")
