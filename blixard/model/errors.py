@@ -59,6 +59,8 @@ class Reason(StrEnum):
     DEVICE_NOT_RELEASED = "device_not_released"  # the guest still holds a removed device
     DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     DISK_LOST = "disk_lost"  # a disk that has existed is missing from its storage
+    REPLICA_DAMAGED = "replica_damaged"  # a file of a replica is missing or corrupt
+    POOL_UNAVAILABLE = "pool_unavailable"  # a node has failed to reach the pool of a disk
     LIVE_COPY = "live_copy"  # a live restore or a live import must finish first
     MAINTENANCE_LOCKED = "maintenance_locked"  # another owner holds the maintenance lock
     MAINTENANCE_LOCK_EXPIRED = "maintenance_lock_expired"  # `take_over` would get that lock

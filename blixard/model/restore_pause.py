@@ -40,3 +40,8 @@ class DeclareLost(Value, frozen=True, tag="declare_lost"):
 
     nodes: tuple[str, ...] = ()
     pools: tuple[str, ...] = ()
+
+
+def is_legacy_unexamined(message: str, node: str) -> bool:
+    """Return `VmStatus.unexamined` for a status message from before REPORT_CAUSES_LEVEL."""
+    return NOT_EXAMINED in message or f"is not available on node {node}" in message

@@ -7,6 +7,8 @@ increases each time the permit moves to another node.
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -26,6 +28,21 @@ FULL = "its disk is full"
 """Prefix of a replica's error if the replica node lacks disk space."""
 DAMAGED = "the copy is damaged"
 """Prefix of a replica's error if it failed verification. Version 0.10.0 uses the same text."""
+
+
+class ReplicaFault(StrEnum):
+    """The kind of a replica's error."""
+
+    DAMAGED = "damaged"
+    FULL = "full"
+    OTHER = "other"
+
+
+def legacy_fault(error: str) -> ReplicaFault:
+    """Return the kind of an error from before REPORT_CAUSES_LEVEL, which has only its prefix."""
+    if error.startswith(DAMAGED):
+        return ReplicaFault.DAMAGED
+    return ReplicaFault.FULL if error.startswith(FULL) else ReplicaFault.OTHER
 
 
 class Protect(Value, frozen=True):
@@ -96,6 +113,7 @@ class StandbyRecord(Value, frozen=True):
     :param full_read_reason: why a failover would read the whole replica before the start. Both
         fields are always UNSET before BACKGROUND_VERIFICATION_LEVEL.
     :param pool: the local pool that holds the replica; UNSET for the data directory.
+    :param fault: the kind of `error`; always UNSET before REPORT_CAUSES_LEVEL. Read `known_fault`.
     """
 
     node: str
@@ -109,6 +127,12 @@ class StandbyRecord(Value, frozen=True):
     remaining_bytes: int | UnsetType = UNSET
     full_read_reason: str | UnsetType = UNSET
     pool: str | UnsetType = UNSET
+    fault: ReplicaFault | UnsetType = UNSET
+
+    @property
+    def known_fault(self) -> ReplicaFault:
+        """The kind of `error`, also for a record that an older version has written."""
+        return self.fault or legacy_fault(self.error)
 
     @property
     def is_whole(self) -> bool:
@@ -118,7 +142,7 @@ class StandbyRecord(Value, frozen=True):
     @property
     def is_damaged(self) -> bool:
         """Whether the replica failed verification and has not been rebuilt."""
-        return not self.is_whole and self.error.startswith(DAMAGED)
+        return not self.is_whole and self.known_fault is ReplicaFault.DAMAGED
 
 
 class ReportStandbys(Value, frozen=True, tag="report_standbys"):
@@ -166,3 +190,4 @@ class LoseStandby(Value, frozen=True, tag="lose_standby"):
     node: str
     checkpoint: str
     error: str
+    fault: ReplicaFault | UnsetType = UNSET

@@ -289,6 +289,8 @@ class VmStatus(Value, frozen=True):
     `live_copy` is set until a live restore or a live import has finished.
     `backup` is None for a VM that is being deleted, and for the temporary VM of a restore drill.
     `devices` are the host devices that the VM holds.
+    `unexamined` is true while the node has yet to look for the disks, after a state restore or an
+    outage of their pool. A loss may then not be listed yet.
     """
 
     state: VmState = VmState.CREATING
@@ -313,6 +315,7 @@ class VmStatus(Value, frozen=True):
     live_copy: LiveCopyStatus | None = None
     devices: tuple[DeviceAssignment, ...] = ()
     lost_firmware_state: tuple[str, ...] = ()
+    unexamined: bool = False
 
 
 class SnapshotState(StrEnum):

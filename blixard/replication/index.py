@@ -31,7 +31,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE, write_private
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.standby import DAMAGED
 
 ROOT_DISK_KEY = "root"
@@ -44,7 +44,9 @@ class ReplicaDamagedError(BlixardError):
     """A file of a replica is missing or corrupt."""
 
     def __init__(self, path: Path, reason: str) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {reason}")
+        super().__init__(
+            Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {reason}", reason=Reason.REPLICA_DAMAGED
+        )
         self.path = path
         self.cause = reason
 

@@ -105,6 +105,7 @@ class Failed(_Message, frozen=True):
 
     code: Code
     message: str
+    reason: str = ""
 
 
 Message = Has | Plan | Piece | Offer | Missing | End | Stored | Failed
@@ -167,7 +168,7 @@ class ReplicationConnection:
         except (msgspec.DecodeError, UnicodeError) as error:
             raise self.protocol_error() from error
         if isinstance(message, Failed):
-            raise BlixardError(message.code, message.message)
+            raise BlixardError(message.code, message.message, reason=message.reason)
         return message, frame[head_bytes:]
 
     async def expect(

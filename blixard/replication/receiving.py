@@ -21,7 +21,7 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.host.files import file_errors
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.standby import FULL
 from blixard.replication import boot
 from blixard.replication.bases import Bases
@@ -216,10 +216,12 @@ async def _send_error(connection: ReplicationConnection, error: BlixardError) ->
 
     Closing with unread data would reset the connection, and the sender could miss the error.
     """
-    why = f"{FULL}: {error.message}" if error.code is Code.RESOURCE_EXHAUSTED else error.message
+    failed = Failed(error.code, error.message, error.reason)
+    if error.code is Code.RESOURCE_EXHAUSTED:
+        failed = Failed(error.code, f"{FULL}: {error.message}", Reason.NODE_FULL)
     with suppress(BlixardError, TimeoutError):
         async with asyncio.timeout(_DRAIN_SECONDS):
-            await connection.send(Failed(error.code, why), timeout_seconds=_DRAIN_SECONDS)
+            await connection.send(failed, timeout_seconds=_DRAIN_SECONDS)
             while True:
                 await connection.receive(timeout_seconds=None)
 

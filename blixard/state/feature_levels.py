@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.restore_pause import is_legacy_unexamined
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
+from blixard.state.tables import vms as vm_table
 
 _LEVEL_DESCRIPTIONS = {
     c.TENANTS_LEVEL: "support tenants, quotas and policies",
@@ -68,4 +70,8 @@ def with_level(state: ClusterState, level: int) -> ClusterState:
     """Return the state in which at least `level` is active."""
     if state.level < c.PLACEMENT_LEVEL <= level:
         state = replace(state, placement_rules=capacity.initial_rules(state))
+    if state.level < c.REPORT_CAUSES_LEVEL <= level:
+        for vm in sorted(state.vms.values(), key=lambda vm: vm.uuid):
+            if is_legacy_unexamined(vm.report.message, vm.node):
+                state = vm_table.put(state, replace(vm, unexamined=True))
     return replace(state, level=max(state.level, level))

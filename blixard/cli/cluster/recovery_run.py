@@ -16,7 +16,8 @@ from itertools import groupby
 from blixard.client import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointKind, RecoveryPoint, describe_point
-from blixard.model.restore_pause import NOT_EXAMINED
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
+from blixard.model.restore_pause import is_legacy_unexamined
 from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
 
 POLL_SECONDS = 0.5
@@ -59,6 +60,7 @@ class SiteRecovery:
         self._image_locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._results: dict[str, VmResult] = {}
         self._members: set[str] = set()
+        self._level = 0
         self._is_live = live
         self._live_vms: set[str] = set()
         self._all_started = asyncio.Event()
@@ -68,7 +70,8 @@ class SiteRecovery:
 
         :param to_add: the names of VMs that have backups, and may have no record.
         """
-        self._members = {member.name for member in (await self._client.members()).members}
+        cluster = await self._client.members()
+        self._members, self._level = {member.name for member in cluster.members}, cluster.level
         listed = await self._client.list_vms()
         vms = [vm for vm in listed if not vm.drill and vm.status.state is not VmState.DELETING]
         vms.sort(key=lambda vm: vm.spec.autostart_order)
@@ -185,9 +188,9 @@ class SiteRecovery:
                     f"pool {name} is not available on node {vm.node}: {problem}. If the pool is "
                     f"lost, use --lost-pool {name}"
                 )
-        # The message of a failed attempt stays until the node's next attempt.
-        stale = (NOT_EXAMINED, f"is not available on node {vm.node}")
-        is_stale = any(text in vm.status.message for text in stale)
+        is_stale = vm.status.unexamined or (
+            self._level < REPORT_CAUSES_LEVEL and is_legacy_unexamined(vm.status.message, vm.node)
+        )
         return vm.status.message if is_stale else ""
 
     async def _best_point(self, name: str, *, backups_only: bool = False) -> RecoveryPoint:

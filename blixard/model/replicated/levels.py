@@ -167,3 +167,5 @@ BACKGROUND_VERIFICATION_LEVEL = 19
 """Feature level from which a promoted replica can be verified after the guest has started."""
 ACTIVITIES_LEVEL = 22
 """Feature level from which the rules know that a live copy has partial disks and can be undone."""
+REPORT_CAUSES_LEVEL = 22
+"""Feature level from which reports on VMs and replicas give their cause in a field."""

@@ -66,6 +66,8 @@ class VmReport(Value, frozen=True):
 
     `cpu_model` is the value of `VmSpec.cpu_model` that the running guest started with, or UNSET.
     `cpu` is UNSET if the guest has exactly its baseline's CPU, or before RUNNING_HARDWARE_LEVEL.
+
+    Add no field: a 16th field, even if UNSET, widens the MessagePack header of every stored report.
     """
 
     state: VmState = VmState.CREATING
@@ -207,6 +209,9 @@ class VmRecord(Value, frozen=True):
 
     `devices` are the host devices that are assigned to the VM on its node and on the target of its
     migration. Only `blixard.state.devices.assignments` writes this field and `releasing_devices`.
+
+    `unexamined` is True while the node has yet to look for the disks, after a state restore or an
+    outage of their pool. It is UNSET otherwise (always UNSET before REPORT_CAUSES_LEVEL).
     """
 
     name: str
@@ -268,6 +273,7 @@ class VmRecord(Value, frozen=True):
     devices: tuple[DeviceAssignment, ...] | UnsetType = UNSET
     releasing_devices: ReleasingDevices | UnsetType = UNSET
     firmware_state: FirmwareStateRecord | UnsetType = UNSET
+    unexamined: bool | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:

@@ -21,7 +21,7 @@ from blixard.hypervisor.contract.storage import DiskClient, DriverTable, ListedD
 from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import Layout, root_of
 from blixard.hypervisor.host.mounts import mount_ids, read_mount
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import LEGACY_HUNG_TEXT, PoolMount, PoolRecord, PoolSpec
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.reconcile.pools.paths import DiskPaths
@@ -174,7 +174,9 @@ class PoolAccess:
     async def require(self, disks: Iterable[StoredDisk]) -> None:
         """Raise UNAVAILABLE unless the pools of the disks are mounted and respond."""
         if reason := await self.blocker(disk.location.pool for disk in disks):
-            raise BlixardError(Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS)
+            raise BlixardError(
+                Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS, reason=Reason.POOL_UNAVAILABLE
+            )
 
     async def require_own(self, disks: Iterable[StoredDisk]) -> None:
         """Like `require`, and confirm with a quorum that shared disks still belong to this node.

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
+from blixard.model.errors import BlixardError, Reason
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord
-from blixard.model.standby import DAMAGED, FULL, ReplicaAdvance, StandbyRecord
+from blixard.model.standby import (
+    DAMAGED,
+    ReplicaAdvance,
+    ReplicaFault,
+    StandbyRecord,
+    legacy_fault,
+)
 from blixard.model.vm import VmState
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action, Activity
@@ -33,6 +41,10 @@ def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
     return now_ms - vm.recovery.at_ms < FAILOVER_START_SECONDS * 1000
 
 
+_FAULTS: Mapping[str, ReplicaFault] = {
+    Reason.REPLICA_DAMAGED: ReplicaFault.DAMAGED,
+    Reason.NODE_FULL: ReplicaFault.FULL,
+}
 _SUSPENDING = (Activity.STREAMING, Activity.VERIFICATION)
 """The activities that delay the updates of replicas, but not the choice of their nodes."""
 
@@ -72,14 +84,18 @@ def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecor
     return is_current(vm, replica) or bool(has_to_wait) or lacks_image(state, vm, replica.node)
 
 
-def replica_error_after(replica: StandbyRecord, failure: str) -> str:
-    """Return the error to record for a replica after a failed update.
+def replica_error_after(
+    replica: StandbyRecord, failure: BlixardError, level: int
+) -> tuple[str, ReplicaFault | UnsetType]:
+    """Return the error and the fault to record for a replica after a failed update.
 
     An error that reports damage stays visible until the replica is rebuilt.
     """
-    if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
-        return f"{DAMAGED}, and has not been rebuilt yet: {failure}"
-    return failure
+    has_level, message = level >= REPORT_CAUSES_LEVEL, failure.message
+    fault = _FAULTS.get(failure.reason, ReplicaFault.OTHER) if has_level else legacy_fault(message)
+    if replica.is_damaged and fault is ReplicaFault.OTHER:
+        message, fault = f"{DAMAGED}, and has not been rebuilt yet: {message}", ReplicaFault.DAMAGED
+    return message, fault if has_level else UNSET
 
 
 def lacks_image(state: ClusterState, vm: VmRecord, replica_node: str) -> bool:

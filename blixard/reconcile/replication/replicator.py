@@ -287,6 +287,7 @@ class Replicator:
             replica = replace(
                 replica,
                 error=sent.freeze_problem,
+                fault=UNSET,
                 at_rest=vm.rest if is_at_rest else "",
                 full_read_reason=(sent.full_read_reason or UNSET) if has_level else UNSET,
             )
@@ -310,15 +311,15 @@ class Replicator:
                 replica_state.failures = 1
             replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.failures)
             if not was_preempted or replica_state.failures >= _REPORT_AFTER_CONFLICTS:
-                why = plan.replica_error_after(replica, error.message)[:_ERROR_LENGTH]
-                if why != replica.error:
+                why, fault = plan.replica_error_after(replica, error, ports.vms.state().level)
+                if (why := why[:_ERROR_LENGTH]) != replica.error:
                     _log.warning(
                         "failed to update replica",
                         vm=vm.name,
                         node=replica.node,
                         error=error.message,
                     )
-                replica = replace(replica, error=why)
+                replica = replace(replica, error=why, fault=fault)
                 replica_state.served_request = max(replica_state.served_request, flush_request)
         finally:
             replica_state.task = None
@@ -415,7 +416,12 @@ def _with_checkpoint(
 ) -> StandbyRecord:
     """Return the replica's record, updated with the checkpoint that its node reports."""
     if checkpoint is None:
-        return StandbyRecord(node=replica.node, size_bytes=replica.size_bytes, error=replica.error)
+        return StandbyRecord(
+            node=replica.node,
+            size_bytes=replica.size_bytes,
+            error=replica.error,
+            fault=replica.fault,
+        )
     if checkpoint.checkpoint == replica.checkpoint:
         return replica
     return StandbyRecord(
@@ -426,6 +432,7 @@ def _with_checkpoint(
         size_bytes=size_bytes,
         volumes=checkpoint.volumes,
         error=replica.error,
+        fault=replica.fault,
     )
 
 

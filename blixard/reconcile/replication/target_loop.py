@@ -12,10 +12,12 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 import structlog
+from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.model.standby import LoseStandby
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
+from blixard.model.standby import LoseStandby, ReplicaFault
 from blixard.reconcile.replication.old_disk_bases import old_disk_bases
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
 from blixard.reconcile.replication.scrub import ReplicaScrubber
@@ -228,14 +230,16 @@ class ReplicationTargetLoop:
                 continue
             if vm.node == node and uuid not in self._ports.replicas.damaged:
                 continue  # A failover is promoting the replica to the VM's disks.
-            why = ""
+            why, fault = "", ReplicaFault.OTHER
             with self._continue_after_error(uuid):
                 try:
                     if not await self._ports.replicas.complete_checkpoint(uuid):
                         why = "the replica is missing on its node"
                 except ReplicaDamagedError as error:
-                    why = error.message
+                    why, fault = error.message, ReplicaFault.DAMAGED
             if why:
                 _log.error("replica lost", vm=vm.name, why=why)
                 lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)
+                if state.level >= REPORT_CAUSES_LEVEL:
+                    lost = replace(lost, fault=fault)
                 await self._ports.propose(lost)

@@ -7,11 +7,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Observation
+from blixard.model.errors import Reason
 from blixard.model.replicated.commands import (
     PLATFORM_LEVEL,
     SAVED_LEVEL,
     ReportVm,
 )
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
@@ -34,10 +36,12 @@ class VmReporter:
         self._ports = ports
         self.has_no_domain = False
 
-    async def report(self, record: VmRecord, new_report: VmReport) -> None:
+    async def report(self, record: VmRecord, new_report: VmReport, cause: str = "") -> None:
         """Propose a report if it differs from the last report.
 
         A refusal means that the record changed meanwhile, and that change wakes the worker again.
+
+        :param cause: the `Reason` of the error that the report describes, if any.
         """
         if self.has_no_domain:
             new_report = without_domain(new_report)
@@ -50,9 +54,15 @@ class VmReporter:
         if new_report.cpu:
             cpu = reported_cpu(self._ports.state(), self._ports.node, new_report)
             new_report = replace(new_report, cpu=cpu)
-        if new_report == record.report:
+        body = ReportVm(uuid=self._uuid, report=new_report)
+        if cause == Reason.POOL_UNAVAILABLE and self._ports.state().level >= REPORT_CAUSES_LEVEL:
+            body = replace(body, unexamined=True)
+        elif new_report.message and new_report.message == record.report.message:
+            # A report that carries the last message over has nothing new to say about the disks.
+            body = replace(body, unexamined=record.unexamined)
+        if (new_report, body.unexamined) == (record.report, record.unexamined):
             return
-        outcome = await self._ports.propose(ReportVm(uuid=self._uuid, report=new_report))
+        outcome = await self._ports.propose(body)
         if outcome.code is not None:
             _log.info("report superseded", vm=record.name, reason=outcome.message)
 

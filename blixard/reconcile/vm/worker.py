@@ -416,7 +416,9 @@ class VmWorker:
             # Keep the original failure's message, which matters more than this error.
             return next_round
         try:
-            await self._reporter.report(record, replace(record.report, message=str(error)))
+            await self._reporter.report(
+                record, replace(record.report, message=str(error)), error.reason
+            )
             await live_changes.report_retry(self._ports, record, error)
         except BlixardError as report_error:
             _log.warning("failed to report VM status", vm=record.name, error=str(report_error))

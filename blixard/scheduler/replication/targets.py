@@ -16,7 +16,7 @@ from msgspec import UNSET
 from blixard.model.errors import BlixardError
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.records import VmRecord
-from blixard.model.standby import FULL
+from blixard.model.standby import ReplicaFault
 from blixard.model.volume import MIB
 from blixard.scheduler.placement.filters import missing_labels_error
 from blixard.scheduler.placement.platform import start_blocker
@@ -190,7 +190,7 @@ def _replica_node_blocker(
         or replica_pool_blocker(state, vm, node)
     ):
         return why
-    if replica is not None and not replica.error.startswith(FULL):
+    if replica is not None and replica.known_fault is not ReplicaFault.FULL:
         # Keep an existing replica on a nearly full disk, as long as its updates still fit.
         return ""
     needed = replica.size_bytes if replica else size_bytes

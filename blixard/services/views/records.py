@@ -94,6 +94,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         backup=backup_coverage(state, record),
         live_copy=record.live_copy.status if record.live_copy else None,
         devices=record.held_devices,
+        unexamined=record.unexamined is True,
     )
     if not (outage := unreachable_reason(state, record.node)):
         return reported

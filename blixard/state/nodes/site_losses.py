@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.restore_pause import NOT_EXAMINED, DeclareLost
 from blixard.model.vm import VmState
@@ -90,13 +91,14 @@ def _in_data_directory(state: ClusterState, disk: StoredDisk) -> ClusterState:
         vm = replace(vm, spec=replace(vm.spec, pool=""), root_location=UNSET, recovery=UNSET)
     if disk.location.is_shared:  # The VM could fail over only because its disks were shared.
         vm = replace(vm, spec=replace(vm.spec, ha=HaMode.NONE), armed_epoch=UNSET)
-    return vm_table.put(state, _unexamined(vm))
+    return vm_table.put(state, _unexamined(state, vm))
 
 
-def _unexamined(vm: VmRecord) -> VmRecord:
+def _unexamined(state: ClusterState, vm: VmRecord) -> VmRecord:
     report = VmReport(
         state=VmState.STOPPED, message=NOT_EXAMINED, power_generation=vm.power_generation
     )
+    vm = replace(vm, unexamined=state.level >= REPORT_CAUSES_LEVEL or UNSET)
     return replace(vm, report=report, revision=vm.revision + 1)
 
 
@@ -144,7 +146,7 @@ def _lacks_pool(state: ClusterState, node: str, disk: StoredDisk) -> bool:
 def _move_vm(state: ClusterState, vm: VmRecord, target: str) -> ClusterState:
     state = fence_old_node(state, vm, [disk.volume for disk in vm.spec.disks], "")
     moved = replace(
-        _unexamined(vm),
+        _unexamined(state, vm),
         node=target,
         epoch=vm.permit_epoch + 1,
         standbys=UNSET,

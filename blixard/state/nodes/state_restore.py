@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.pool import DiskLocation
+from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import VmRecord
 from blixard.model.restore_pause import NOT_EXAMINED, RESTORE_PAUSE_LEVEL
@@ -75,17 +76,18 @@ def _without_pending_work(state: ClusterState) -> ClusterState:
         cordons=HashTrieMap(cordons),
         offsite_copies=HashTrieMap(copies),
     )
-    return vm_table.with_all_vms(state, [_settled(vm) for vm in state.vms.values()])
+    return vm_table.with_all_vms(state, [_settled(vm, state.level) for vm in state.vms.values()])
 
 
 def _at_rest(location: DiskLocation) -> DiskLocation:
     return replace(location, target=None, obsolete=None)
 
 
-def _settled(vm: VmRecord) -> VmRecord:
+def _settled(vm: VmRecord, level: int) -> VmRecord:
     report = replace(vm.report, power_generation=vm.power_generation)
     if report.state is not VmState.FAILED:  # A failed VM keeps its message until its next start.
         report = replace(report, message=NOT_EXAMINED)
+        vm = replace(vm, unexamined=level >= REPORT_CAUSES_LEVEL or UNSET)
     if vm.location.is_shared:
         vm = replace(vm, epoch=vm.permit_epoch + EPOCH_MARGIN, recovery=UNSET)
     return replace(

@@ -63,7 +63,9 @@ def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> R
         raise Refused(
             Code.CONFLICT, f"the replica of VM {vm.name} on {body.node} was changed concurrently"
         )
-    lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error, pool=old.pool)
+    lost = StandbyRecord(
+        node=old.node, size_bytes=old.size_bytes, error=body.error, fault=body.fault, pool=old.pool
+    )
     replicas = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
     return vm_table.put(state, replace(vm, standbys=replicas)), vm.uuid
 

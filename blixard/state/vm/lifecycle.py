@@ -347,7 +347,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
         raise Refused(
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
-    reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
+    reported = replace(vm, report=body.report, unexamined=body.unexamined)
+    reported = crashes.with_crash_recorded(vm, reported, state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
     if command.level >= LOST_DISKS_LEVEL:

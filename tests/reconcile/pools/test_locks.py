@@ -130,6 +130,17 @@ async def test_high_availability_on_nfs_comes_with_a_warning(
     assert "vers=4.2" in ha_warnings(hosts.state, spec, "n1")[0]
 
 
+async def test_a_vm_is_unexamined_while_its_pool_is_away(hosts: Hosts, tmp_path: Path) -> None:
+    vm = await hosts.vm(pool="nas", on=False)
+    (tmp_path / "nas").rename(tmp_path / "unmounted")
+    hosts.commit(
+        c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, power=Power.RUNNING)
+    )
+    await until(lambda: hosts.state.vms[vm.uuid].unexamined, "the outage is reported")
+    (tmp_path / "unmounted").rename(tmp_path / "nas")
+    await until(lambda: not hosts.state.vms[vm.uuid].unexamined, "the disks are examined")
+
+
 async def test_a_paused_guest_resumes_when_its_pool_is_back(hosts: Hosts, tmp_path: Path) -> None:
     vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
     (tmp_path / "nas").rename(tmp_path / "unmounted")

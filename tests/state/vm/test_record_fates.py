@@ -140,6 +140,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "releasing_devices": (RELEASING, RESET, RESET, RESET, RESET),
     "firmware_state": (FirmwareStateRecord((FirmwarePart.TPM,)), RESET, RESET, RESET, KEPT),
     "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
+    "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {

@@ -35,6 +35,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "root_disk_lost": False,
             "lost_volumes": [],
             "lost_firmware_state": [],
+            "unexamined": False,
             "backup": {"last": None, "scheduled": False, "schedules": []},
             "streaming": False,
             "live_copy": None,

@@ -565,6 +565,7 @@ vm:
       root_disk_lost: false
       lost_volumes: []
       lost_firmware_state: []
+      unexamined: false
       devices: []
       backup: {last: null, scheduled: true, schedules: [nightly]}
       streaming: false
