@@ -1,0 +1,1 @@
+"""Mutation tests. `generate` creates the mutants with mutmut, and `runner` tests them."""
