@@ -1,4 +1,4 @@
-"""Generates the manual's tables of client methods, metrics and feature exclusions."""
+"""Generates the manual's tables of client methods, metrics, feature exclusions and activities."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from pathlib import Path
 
 from blixard.client import AsyncClient
 from blixard.observability.metrics import Metrics
+from blixard.state.activities.admissions import NODE_ADMISSIONS, VM_ADMISSIONS
+from blixard.state.activities.traits import NODE_TRAITS, TRAITS
 
 BEGIN, END = "<!-- from the code -->\n", "<!-- end -->\n"
 _SENTENCE_END = re.compile(r"(?<=\.) (?=[A-Z`:])")
@@ -28,6 +30,28 @@ def exclusions() -> list[str]:
     rows = ["| a VM with | and | effect | remedy |", "|---|---|---|---|"]
     for row in table["exclusion"]:
         rows.append(f"| {' | '.join(row['features'])} | {row['effect']} | {row['remedy']} |")
+    return rows
+
+
+def activities() -> list[str]:
+    """Return the tables of activities, and of the actions that the activities hold up."""
+    rows = ["## Actions", "", "| action | is refused during | waits for |", "|---|---|---|"]
+    for action, row in VM_ADMISSIONS.items():
+        rows.append(f"| {action} | {', '.join(row.refused)} | {', '.join(row.waits)} |")
+    for node_action, node_row in NODE_ADMISSIONS.items():
+        rows.append(
+            f"| node: {node_action} | {', '.join(node_row.refused)} | {', '.join(node_row.waits)} |"
+        )
+    rows += ["", "## Activities", ""]
+    rows.append(
+        "| activity | reserves | the disks are | at a host shutdown | at the node's removal |"
+    )
+    rows.append("|---|---|---|---|---|")
+    for activity, traits in TRAITS.items():
+        cells = (", ".join(traits.reserves), traits.disks, traits.at_shutdown, traits.at_removal)
+        rows.append(f"| {activity} | {' | '.join(cells)} |")
+    for node_activity, fates in NODE_TRAITS.items():
+        rows.append(f"| node: {node_activity} | | | {fates.at_shutdown} | {fates.at_removal} |")
     return rows
 
 
