@@ -181,7 +181,8 @@ async def test_long_custom_task_keeps_the_lock(cluster: Cluster, hosts: Hosts) -
 
 @pytest.mark.long
 async def test_no_reboot_after_another_host_has_died(cluster: Cluster, hosts: Hosts) -> None:
-    async with run_in_custom_task(hosts, blixard_health_timeout=3) as finish:
+    as_from_command_line = {"blixard_health_timeout": "3", "blixard_without_majority": "false"}
+    async with run_in_custom_task(hosts, **as_from_command_line) as finish:
         await cluster.stop_host("node3")
         code, output = await finish()
     assert code != 0

@@ -16,6 +16,7 @@ from tests.collection.hosts import Hosts
 from tests.support.programs.stand_in_guest import stand_in_guest
 
 pytestmark = pytest.mark.slow
+NUMBERS_AS_TEXT = "blixard_health_timeout=600 blixard_recovery_timeout=600 blixard_at_once=1"
 NAMES = ("node1", "node2", "node3")
 
 
@@ -42,7 +43,7 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
     assert "none:   3 migrations, 3.0 GiB, about 30 s" in planned
 
     report = hosts.root / "report.json"
-    code, done = hosts.run(blixard_report=str(report))
+    code, done = hosts.run("-e", NUMBERS_AS_TEXT, blixard_report=str(report))
     assert code == 0, done
     assert hosts.reboots == ["node2", "node1"], "the leader comes last"
     assert cluster.calls == [

@@ -7,3 +7,5 @@ minor_changes:
 bugfixes:
   - rolling_migration role - check the quorum again just before each disruptive step.
   - rolling_migration role - do not report a host that did not come back as rebooted.
+  - rolling_migration role - accept ``blixard_health_timeout`` as text, as ``-e name=value`` passes it.
+  - rolling_migration role - ``-e blixard_without_majority=false`` no longer skips the quorum checks.

@@ -160,7 +160,7 @@ def _result(before: dict | None, after: dict | None, check_mode: bool) -> dict:
     def settings(lock: dict | None) -> dict | None:
         return lock and {key: lock[key] for key in ("owner", "reason", "nodes", "ttl_seconds")}
 
-    result = change_result("the maintenance lock", settings(before), settings(after), check_mode)
+    result = change_result("maintenance lock", settings(before), settings(after), check_mode)
     return dict(result, lock=after, acquired=False)
 
 

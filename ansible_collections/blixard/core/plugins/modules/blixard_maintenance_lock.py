@@ -117,7 +117,7 @@ msg:
   description: A short summary.
   type: str
   returned: always
-  sample: the maintenance lock updated
+  sample: maintenance lock updated
 error:
   description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict

@@ -42,7 +42,7 @@
     tasks_from: firewall.yml
   vars:
     blixard_all_ports: ["{{ blixard_relay_port }}"]
-    blixard_all_udp_ports: "{{ [blixard_relay_discovery_port] | select | list }}"
+    blixard_all_udp_ports: "{{ [blixard_relay_discovery_port | int] | select | list }}"
     blixard_nftables_own_chain: relay_blixard
     blixard_nftables_file: /etc/blixard/relay-ports.nft
     blixard_nat_bridge: ""

@@ -19,7 +19,7 @@
     nodes: "{{ blixard_nodes_of_turn }}"
     reason: "{{ blixard_mark }}"
     ttl: "{{ blixard_lock_ttl }}"
-    quorum: "{{ 'ignore' if blixard_without_majority else 'keep' }}"
+    quorum: "{{ 'ignore' if blixard_without_majority | bool else 'keep' }}"
     skip_if: "{{ ['no_daemon'] if blixard_serviced else [] }}"
     wait_timeout: "{{ blixard_health_timeout }}"
   environment: "{{ blixard_host_environment }}"

@@ -17,7 +17,7 @@
   register: blixard_answer
   changed_when: false
   until: blixard_answer.rc == 0
-  retries: "{{ (blixard_health_timeout / 2) | int }}"
+  retries: "{{ blixard_health_timeout | int // 2 }}"
   delay: 2
   when: blixard_has_guests
 

@@ -14,6 +14,6 @@
   ansible.builtin.set_fact:
     blixard_turns: >-
       {{ blixard_works | blixard.core.rolling_turns(blixard_cluster,
-                                                    at_once=1 if blixard_debian_release else blixard_at_once,
-                                                    without_majority=blixard_without_majority) }}
+                                                    at_once=1 if blixard_debian_release else blixard_at_once | int,
+                                                    without_majority=blixard_without_majority | bool) }}
   run_once: true

@@ -27,7 +27,7 @@
         check blixard node lock renew {{ blixard_step_lock.lock.owner | quote }}
         check blixard node lock acquire {{ blixard_step_lock.lock.owner | quote }} \
           --node {{ blixard_member | quote }} --reason {{ blixard_mark | quote }} --ttl {{ blixard_lock_ttl | int }}s \
-          {{ '--allow-quorum-loss' if blixard_without_majority else '' }}
+          {{ '--allow-quorum-loss' if blixard_without_majority | bool else '' }}
         {% endif %}
         {{ blixard_reboot_command or 'systemctl reboot' }}
   environment: "{{ blixard_host_environment }}"

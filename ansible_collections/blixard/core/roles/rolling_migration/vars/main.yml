@@ -127,7 +127,7 @@ blixard_silent: >-
   {{ blixard_cluster.nodes | default([]) | selectattr('member.votes') | selectattr('member.state', 'eq', 'unreachable')
      | map(attribute='name') }}
 blixard_votes_due: >-
-  {{ not blixard_without_majority
+  {{ not blixard_without_majority | bool
      and blixard_works | selectattr('due') | selectattr('node', 'in', blixard_voters) | length > 0 }}
 blixard_files: >-
   {{ [blixard_upgrade_tasks, blixard_reboot_check_tasks, blixard_before_tasks, blixard_drained_tasks,
@@ -176,7 +176,7 @@ blixard_lost_lock: "{{ blixard_step_lock.error.reason | default('') is match('ma
 # The hosts in the current batch that run an etcd member set up by the role blixard.core.etcd.
 blixard_etcd_of_turn: >-
   {{ blixard_turn | zip(blixard_turn | map('extract', hostvars, 'blixard_runs_etcd')) | selectattr(1) | map('first') }}
-blixard_checks_etcd: "{{ inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority }}"
+blixard_checks_etcd: "{{ inventory_hostname in blixard_etcd_of_turn and not blixard_without_majority | bool }}"
 blixard_etcd_spare_command:
   - /usr/local/sbin/blixard-etcd
   - spare
