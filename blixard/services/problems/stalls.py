@@ -28,7 +28,7 @@ def stalled_daemons(facts: Facts) -> Iterator[Problem]:
             summary=f"the daemon of node {node} has stalled in the last {STALL_MINUTES} minutes",
             detail=f"heartbeats and lease renewals were delayed by {worst.duration_ms / 1000:.1f} "
             f"s. Cause: {worst.cause}",
-            remedy=f"{check_host}look for stalls and their callers in 'journalctl -u blixardd' on "
+            remedy=f"{check_host}look for 'event loop stalled' in 'journalctl -u blixardd' on "
             f"{node}, and report the bug with the archive of 'blixard support'",
             node=node,
         )
