@@ -23,7 +23,7 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 SLICE_SECONDS = 0.01
-"""The time in each iteration of the loop after which no further paced step begins."""
+"""After steps of this total duration, paced work pauses until the other tasks have caught up."""
 
 SWITCH_INTERVAL_SECONDS = 0.0002
 """For `sys.setswitchinterval`: how long the loop waits for the GIL while a thread computes.
@@ -32,7 +32,15 @@ The loop releases the GIL in every system call. With Python's default of 5 ms, a
 writes to 200 sockets could take a second.
 """
 
-_WAKE_AT_ONCE = 32
+_QUIET_ITERATIONS = 12
+"""A pause lasts until no urgent message has arrived in this many iterations of the loop.
+
+gRPC needs several iterations for each message of a stream. With a slice in every iteration, a node
+would read Raft's messages more slowly than they arrive.
+"""
+_PAUSE_ITERATIONS_MAX = 500
+_PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.001, 0.05
+_WAKE_AT_ONCE = 16
 
 # More threads would add no throughput under the GIL, and would lengthen the loop's waits.
 _interactive_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="compute")
@@ -81,8 +89,8 @@ class Pacer:
     def __init__(self) -> None:
         self.running: Work | None = None
         self._steps = TurnQueue()
-        self._slice_ends_at: float | None = None
-        self._is_renewal_scheduled = False
+        self._slice_began_at = self._used_seconds = 0.0
+        self._quiet_iterations = 0
         self.interactive, self.bulk = _Worker(_interactive_thread), _Worker(_bulk_thread)
 
     def backlog_seconds(self) -> float:
@@ -94,6 +102,7 @@ class Pacer:
     def run_steps(self, coroutine: Coroutine[Any, Any, T], work: Work) -> Generator[Any, None, T]:
         """Drive `coroutine` as ``await`` does, but wait for a time slice before each step."""
         error: BaseException | None = None
+        clock = running_clock()
         while True:
             is_cancelled = error is not None and not isinstance(error, Exception)
             if not is_cancelled and (self._steps or not self._try_step()):
@@ -101,7 +110,7 @@ class Pacer:
                     yield from self._steps.wait(work.caller, self._try_step).__await__()
                 except BaseException as interruption:
                     error = interruption
-            token, self.running = _current_work.set(work), work
+            token, self.running, began_at = _current_work.set(work), work, clock()
             try:
                 awaited = coroutine.send(None) if error is None else coroutine.throw(error)
             except StopIteration as end:
@@ -110,28 +119,49 @@ class Pacer:
             finally:
                 error = self.running = None
                 _current_work.reset(token)
+                if not is_cancelled:  # A coroutine can be closed after its loop has ended.
+                    self._charge(began_at, clock())
             try:
                 yield awaited
             except BaseException as thrown:
                 error = thrown
 
+    def give_way(self) -> None:
+        """Prolong the current pause, because an urgent message has arrived and more may follow."""
+        self._quiet_iterations = 0
+
     def _try_step(self) -> bool:
-        now = running_clock()()
-        if self._slice_ends_at is None:
-            self._slice_ends_at = now + SLICE_SECONDS
-            self._schedule_renewal()
-        return now < self._slice_ends_at
+        return self._used_seconds < SLICE_SECONDS
 
-    def _schedule_renewal(self) -> None:
-        if not self._is_renewal_scheduled:
-            self._is_renewal_scheduled = True
-            asyncio.get_running_loop().call_soon(self._renew_slice)
+    def _charge(self, began_at: float, now: float) -> None:
+        """Count a step against the slice, and begin the pause if the slice is used up."""
+        if not self._try_step():
+            return  # Paced work within this step has begun the pause.
+        if not self._used_seconds:
+            self._slice_began_at = began_at
+        self._used_seconds += now - began_at
+        if self._try_step():
+            return
+        # The other tasks get as much time as the last step has overdrawn, unless they have had it.
+        granted = now - self._slice_began_at - self._used_seconds
+        owed = _PAUSE_SECONDS_MIN + self._used_seconds - SLICE_SECONDS - granted
+        self._quiet_iterations = 0
+        seconds = min(owed, _PAUSE_SECONDS_MAX)
+        loop = asyncio.get_running_loop()
+        loop.call_later(seconds, self._end_pause_if_quiet, _PAUSE_ITERATIONS_MAX)
 
-    def _renew_slice(self) -> None:
-        self._slice_ends_at, self._is_renewal_scheduled = None, False
-        if self._steps:
+    def _end_pause_if_quiet(self, iterations_left: int) -> None:
+        self._quiet_iterations += 1
+        if iterations_left and self._quiet_iterations < _QUIET_ITERATIONS:
+            asyncio.get_running_loop().call_soon(self._end_pause_if_quiet, iterations_left - 1)
+        else:
+            self._used_seconds = 0.0
+            self._wake_steps()
+
+    def _wake_steps(self) -> None:
+        if self._steps and self._try_step():
             self._steps.wake(_WAKE_AT_ONCE)
-            self._schedule_renewal()
+            asyncio.get_running_loop().call_soon(self._wake_steps)
 
 
 _pacers: WeakKeyDictionary[asyncio.AbstractEventLoop, Pacer] = WeakKeyDictionary()
@@ -156,7 +186,7 @@ def current_pacer() -> Pacer:
 
 
 async def paced(coroutine: Coroutine[Any, Any, T], work: Work | None = None) -> T:
-    """Await `coroutine`, whose steps share one time slice per iteration with all paced work.
+    """Await `coroutine`, whose steps share their time slices with all paced work.
 
     Tasks that the coroutine starts are not paced, because some of them outlive the request and
     carry heartbeats. To pace such a task as a part of its request, call `paced` without `work`.

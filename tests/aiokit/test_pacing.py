@@ -50,6 +50,26 @@ async def test_burst_is_spread_over_iterations(clock: WorkClock, fails: bool) ->
     assert max(steps.values()) == 3
 
 
+@pytest.mark.parametrize(("messages", "expected_steps"), [(50, 1), (1000, 5)])
+async def test_backlog_of_urgent_messages_is_read_first_but_starves_no_request(
+    clock: WorkClock, messages: int, expected_steps: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pacing, "_PAUSE_SECONDS_MAX", 0)
+    steps = []
+
+    async def request() -> None:
+        clock.spend(2)
+        steps.append(clock.now)
+
+    requests = asyncio.gather(*(paced(request()) for _ in range(5)))
+    for _ in range(messages):
+        for _ in range(4):  # the iterations that gRPC needs for a message
+            await asyncio.sleep(0)
+        current_pacer().give_way()
+    assert len(steps) == expected_steps
+    await requests
+
+
 @pytest.mark.parametrize("in_thread", [False, True])
 async def test_callers_take_turns(clock: WorkClock, in_thread: bool) -> None:
     served: list[int] = []

@@ -13,6 +13,7 @@ from typing import TypeVar
 
 import structlog
 
+from blixard.aiokit.pacing import current_pacer
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.wakeup import Wakeup
 from blixard.aiokit.watermark import Watermark
@@ -94,6 +95,7 @@ class Driver:
         self.disk_full_error: BlixardError | None = None
         """The error that currently prevents writing to the log, if any."""
         self._now = asyncio.get_running_loop().time
+        self._pacer = current_pacer()
         self._wakeup = Wakeup()
         self._stopping = self._halted = False
         self._busy_since = 0.0
@@ -158,6 +160,7 @@ class Driver:
         """
         if self._halted:
             return
+        self._pacer.give_way()
         step, own_id = self._core.step, self._store.identity.node_id
         for message in messages:
             if (

@@ -53,18 +53,18 @@ def is_sleeping(worker: VmWorker) -> bool:
 async def test_workers_that_wake_together_leave_the_loop_to_other_tasks(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    iteration, rounds = 0, list[int]()
+    # Each round takes a second on this clock, and so uses up its time slice.
+    monkeypatch.setattr(pacing, "running_clock", lambda: rounds.__len__)
     for name in "abcd":
         await node.apply(name, image="tiny", state=STOPPED, memory_mib=64)
         await wait_settled(node, VmState.STOPPED, name)
     await wait_idle(node)
-    iteration, rounds = 0, list[int]()
 
     async def run_round(*_: object) -> NextRound:
         rounds.append(iteration)
         return NextRound()
 
-    # Each round takes a second on this clock, and so uses up its time slice.
-    monkeypatch.setattr(pacing, "running_clock", lambda: rounds.__len__)
     monkeypatch.setattr(VmWorker, "_run_round", run_round)
     assert node.runtime.vm_loops is not None
     node.runtime.vm_loops._vms._wake_all()
