@@ -11,6 +11,7 @@ from contextlib import aclosing
 
 import structlog
 
+from blixard.aiokit.pacing import current_pacer
 from blixard.consensus.agent.updates import Update, UpdateAssembler
 from blixard.consensus.core.messages import NO_NODE, ConfState
 from blixard.consensus.raft.ports import Network
@@ -121,6 +122,7 @@ class MemberFollower:
                         update = assembler.add(await anext(frames))
                 except (TimeoutError, StopAsyncIteration):
                     raise _member_lost_error(f"member {member} stopped responding") from None
+                current_pacer().give_way()
                 if update is None:
                     continue
                 if self.member != member:

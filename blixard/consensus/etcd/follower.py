@@ -15,6 +15,7 @@ from functools import partial
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import current_pacer
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.etcd import messages as m
 from blixard.consensus.etcd.client import EtcdClient
@@ -81,6 +82,7 @@ class Follower:
                 async with aclosing(changes):
                     async for events in changes:
                         for item, _ in events:
+                            current_pacer().give_way()
                             self._apply_item(item)
                             await asyncio.sleep(0)  # a backlog must not delay lease renewals
             except Compacted:
