@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -11,6 +12,8 @@ import structlog
 
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import scratch_directory
+from tests.support.simulation.cluster import SimulatedCluster
+from tests.support.simulation.loop import VirtualLoop
 
 _SHORTENED_INTERVALS = (
     "cluster.liveness_loop.PROBE_SECONDS",
@@ -21,28 +24,31 @@ _SHORTENED_INTERVALS = (
 )
 
 
+def pytest_asyncio_loop_factories(
+    config: pytest.Config, item: pytest.Item
+) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
+    """Run a test in virtual time unless it is marked long. ``--long`` adds a run in real time."""
+    real = {"real": asyncio.new_event_loop}
+    if item.get_closest_marker("long"):
+        return real
+    return {"simulated": VirtualLoop} | (real if config.getoption("--long") else {})
+
+
 @pytest.fixture
 async def cluster(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> AsyncIterator[OperatedCluster]:
     """The single node node1, with the image ``tiny`` and an initialized store."""
-    for interval in _SHORTENED_INTERVALS:
+    is_simulated = isinstance(asyncio.get_running_loop(), VirtualLoop)
+    for interval in () if is_simulated else _SHORTENED_INTERVALS:
         monkeypatch.setattr(f"blixard.reconcile.{interval}", 1.0)
     async with AsyncExitStack() as stack:
         # On standard output, the daemons' log would mix with the output of the commands.
         log = stack.enter_context((tmp_path / "daemons.log").open("w"))
         stack.callback(structlog.configure, **structlog.get_config())
         structlog.configure(logger_factory=structlog.PrintLoggerFactory(log))
-        cluster = OperatedCluster(stack.enter_context(scratch_directory()), monkeypatch, capsys)
-
-        @stack.push_async_callback
-        async def stop_hosts() -> None:
-            for host in reversed(cluster.hosts.values()):
-                await host.stop()
-
-        await cluster["node1"].start()
-        await stack.enter_async_context(cluster.client)
-        (cluster.root / "tiny.img").write_bytes(b"x" * 65536)
-        await cluster.client.upload_image(cluster.root / "tiny.img", "tiny", "1")
-        await cluster.client.init_vm_backup_store("nas")
+        root = stack.enter_context(scratch_directory())
+        cluster = (SimulatedCluster if is_simulated else OperatedCluster)(root, monkeypatch)
+        stack.push_async_callback(cluster.close)
+        await cluster.open()
         yield cluster

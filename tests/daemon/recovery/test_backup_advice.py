@@ -14,7 +14,7 @@ from tests.support.runbook import command_blocks, run_blocks
 from tests.support.storage.s3 import Bucket, s3_server
 from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -111,6 +111,7 @@ async def test_backup_that_failed_its_drill_is_examined(cluster: OperatedCluster
     await cluster.assert_backup_has("web", data)
 
 
+@pytest.mark.long
 async def test_offsite_copy_is_retried(bucket: Bucket, cluster: OperatedCluster) -> None:
     file = bucket.write_file(cluster.root / "far.toml")
     cluster["node1"].settings["backup.buckets.far"] = str(file)

@@ -21,9 +21,10 @@ from tests.support.clusters.operated import OperatedCluster
 from tests.support.notifications import WebhookServer, shorten_timers
 from tests.support.remedies import advised_commands
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_lost_voter_is_diagnosed_and_brought_back(cluster: OperatedCluster) -> None:
     await cluster.add_hosts("node2", role=MemberRole.VOTER)
     data = await cluster.add_vm("web", node="node2")
@@ -79,6 +80,7 @@ async def test_failed_migration_is_explained_and_repeated(cluster: OperatedClust
     await cluster.assert_runs_with("web", data)
 
 
+@pytest.mark.long
 async def test_full_host_lists_the_vms_to_move(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -158,6 +160,7 @@ async def test_vm_leaves_a_node_that_has_lost_its_pool(cluster: OperatedCluster)
     await cluster.assert_runs_with("web", data)
 
 
+@pytest.mark.long
 async def test_repaired_notification_target_gets_the_pending_events(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ from tests.daemon.recovery.test_host_advice import metric
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.devices import cards, dongle
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 async def plug(cluster: OperatedCluster, node: str, *devices: HostDevice) -> None:

@@ -226,7 +226,6 @@ def test_each_row_has_a_scenario_and_commands() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.long
 @pytest.mark.parametrize("row", SCENARIOS, ids=lambda row: SCENARIOS[row].__name__)
 async def test_row(cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, row: str) -> None:
     monkeypatch.setattr("blixard.model.schedule.EVERY_SECONDS_MIN", SCHEDULE_SECONDS)

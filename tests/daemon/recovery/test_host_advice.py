@@ -21,7 +21,7 @@ from tests.support.remedies import advised_commands
 from tests.support.security.certificates import certificates
 from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 CREDENTIALS = "blixard.services.problems.credentials"
 
@@ -36,6 +36,7 @@ async def metric(cluster: OperatedCluster, name: str, **labels: str) -> float | 
     return runtime.node.metrics.registry.get_sample_value(name, labels)
 
 
+@pytest.mark.long
 async def test_daemon_survives_bugs_in_a_worker_a_loop_and_a_call(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -76,6 +77,7 @@ async def test_daemon_survives_bugs_in_a_worker_a_loop_and_a_call(
     await cluster.assert_runs_with("web", data)
 
 
+@pytest.mark.long
 async def test_stall_names_its_call(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,6 +112,7 @@ async def test_expired_client_certificate_is_revoked(
     assert await metric(cluster, name, id=token.id) is None
 
 
+@pytest.mark.long
 async def test_browser_certificate_is_replaced(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -126,6 +129,7 @@ async def test_browser_certificate_is_replaced(
     assert await metric(cluster, "blixard_certificate_end_timestamp_seconds", certificate="browser")
 
 
+@pytest.mark.long
 async def test_finding_of_doctor_is_repaired(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,6 +146,7 @@ async def test_finding_of_doctor_is_repaired(
     await cluster.until_cleared(problem)
 
 
+@pytest.mark.long
 async def test_repaired_bmc_is_checked(cluster: OperatedCluster) -> None:
     cluster["node1"].settings["node.hardware_id"] = system_uuid("node1")
     await cluster["node1"].restart()
@@ -192,6 +197,7 @@ async def test_damaged_pack_is_pruned_after_a_backup_has_replaced_it(
     await cluster.assert_backup_has("web", data)
 
 
+@pytest.mark.long
 async def test_crashing_guest_is_examined(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,7 +19,7 @@ from blixard.security import pki
 from blixard.security.node_identity import identity_from_pem
 from tests.support.clusters.operated import OperatedCluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
@@ -69,6 +69,7 @@ def expire_certificate(keys: Path, voter_keys: Path, monkeypatch: pytest.MonkeyP
     rmtree(signer)
 
 
+@pytest.mark.long
 async def test_expired_agent_renews_its_certificate_and_keeps_its_vm(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,7 +19,7 @@ from tests.replication.test_verify import flip_in
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.remedies import advised_commands
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 ROOT, VOLUME = 0, 1
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 import re
 import shlex
 import shutil
 from collections.abc import Callable
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from uuid import uuid4
 
@@ -33,6 +35,7 @@ from tests.support.clusters.seed_node import ANY_PORT, free_address
 from tests.support.remedies import advised_commands, find
 from tests.support.waiting import is_unavailable, until
 
+IMAGE_CONTENT = b"x" * 65536
 WAIT_SECONDS = 120.0
 _POLL_SECONDS = 0.5
 
@@ -124,15 +127,31 @@ class Host:
 class OperatedCluster:
     """Hosts that share the store ``nas``. Commands go to node1 unless another node is named."""
 
-    def __init__(
-        self, root: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-    ) -> None:
-        self.root, self._monkeypatch, self._capsys = root, monkeypatch, capsys
-        self.hosts = {"node1": Host(root / "node1", monkeypatch)}
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.root, self._monkeypatch = root, monkeypatch
+        self.hosts = {"node1": self._new_host("node1")}
         self.client = AsyncClient(self["node1"].endpoint)
 
     def __getitem__(self, name: str) -> Host:
         return self.hosts[name]
+
+    async def open(self, image_tenant: str = "") -> None:
+        """Start node1, import the image ``tiny``, and initialize the store."""
+        await self["node1"].start()
+        (self.root / "tiny.img").write_bytes(IMAGE_CONTENT)
+        await self.client.upload_image(self.root / "tiny.img", "tiny", "1", tenant=image_tenant)
+        await self.client.init_vm_backup_store("nas")
+
+    async def close(self) -> None:
+        await self.client.close()
+        for host in reversed(self.hosts.values()):
+            await host.stop()
+
+    def _new_host(self, name: str) -> Host:
+        return Host(self.root / name, self._monkeypatch)
+
+    async def _run_main(self, arguments: list[str]) -> int:
+        return await asyncio.to_thread(main, arguments)
 
     @property
     def state(self) -> ClusterState:
@@ -148,19 +167,25 @@ class OperatedCluster:
 
     async def run(self, line: str, *, node: str = "node1", code: int | None = 0) -> str:
         """Run a ``blixard`` command, confirm it if it asks, and return all its output."""
-        self._capsys.readouterr()
-        arguments = ["--endpoint", self[node].endpoint, *shlex.split(line)]
-        exit_code = await asyncio.to_thread(main, arguments)
-        output = "".join(self._capsys.readouterr())
-        if "add --yes to confirm" in output:
-            return await self.run(f"{line} --yes", node=node, code=code)
+        exit_code, output = await self.try_run(line, node=node)
         assert code in (None, exit_code), f"blixard {line}\n{output}"
         return output
+
+    async def try_run(self, line: str, *, node: str = "node1") -> tuple[int, str]:
+        """Like `run`, but also return the exit code."""
+        arguments = ["--endpoint", self[node].endpoint, *shlex.split(line)]
+        out, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2))
+        with redirect_stdout(out), redirect_stderr(errors):
+            exit_code = await self._run_main(arguments)
+        output = (out.detach().getvalue() + errors.detach().getvalue()).decode()
+        if "add --yes to confirm" in output:
+            return await self.try_run(f"{line} --yes", node=node)
+        return exit_code, output
 
     async def add_hosts(self, *names: str, role: MemberRole = MemberRole.LEARNER) -> None:
         """Add nodes. With the default role, node1 keeps its quorum while they are down."""
         for name in names:
-            self.hosts[name] = Host(self.root / name, self._monkeypatch)
+            self.hosts[name] = self._new_host(name)
             await self[name].start()
             await self.join(name, role)
 
