@@ -15,10 +15,12 @@ import pytest
 
 from bench.ansible.playbook import play
 from blixard.client.aio import AsyncClient
+from blixard.model.cluster import Role
 from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.running_site import CALL_SECONDS, running_site, running_vms_by_node
 from tests.support.clusters.site_callers import CALLS, repeating_calls
 from tests.support.clusters.site_requests import REFUSED
+from tests.support.programs.daemon import DaemonProcess
 from tests.support.waiting import TIMEOUT_SECONDS, until
 
 VMS = int(os.environ.get("BLIXARD_SITE_VMS", "30"))
@@ -46,7 +48,7 @@ def raft_term(cluster: Cluster) -> int:
     return max(int(record["term"]) for record in events if record["event"] == "leader_changed")
 
 
-def run_play(directory: Path, endpoint: str) -> None:
+def run_play(directory: Path, daemon: DaemonProcess, token: str = "") -> None:
     """Read the cluster's status for all hosts of a play at once."""
     inventory = directory / "hosts.ini"
     inventory.write_text(f"host[1:{FORKS}] ansible_connection=local\n")
@@ -56,7 +58,8 @@ def run_play(directory: Path, endpoint: str) -> None:
         {"ansible.builtin.assert": check},
         ANSIBLE_INVENTORY=str(inventory),
         ANSIBLE_FORKS=str(FORKS),
-        BLIXARD_ENDPOINT=endpoint,
+        BLIXARD_ENDPOINT=daemon.https_endpoint if token else daemon.endpoint,
+        **({"BLIXARD_TOKEN": token, "BLIXARD_CA_FILE": daemon.ca_file} if token else {}),
     )
 
 
@@ -68,13 +71,17 @@ async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Pat
         term, disarmed = raft_term(cluster), count_events(cluster, DISARMED)
         print(f"{VMS} VMs are protected")
         try:
+            await asyncio.to_thread(run_play, tmp_path, cluster.daemons[follower])
+            # Callers take turns. On the socket, the play would share the turn of the whole flood.
+            async with AsyncClient(cluster.endpoint(leader)) as client:
+                token = await client.create_token("play", Role.VIEWER)
             async with (
                 AsyncClient(cluster.endpoint(leader), timeout=CALL_SECONDS) as client,
                 repeating_calls(flooded, CALLERS) as replies,
             ):
                 await asyncio.gather(
                     asyncio.sleep(SECONDS),
-                    asyncio.to_thread(run_play, tmp_path, cluster.endpoint(follower)),
+                    asyncio.to_thread(run_play, tmp_path, cluster.daemons[follower], token),
                 )
                 await until(lambda: {name for name, _ in replies} == set(CALLS))
                 print("replies by status:", Counter(status for _, status in replies.elements()))
