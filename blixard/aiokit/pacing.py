@@ -13,7 +13,7 @@ import types
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -92,6 +92,11 @@ class Pacer:
         self._slice_began_at = self._used_seconds = 0.0
         self._quiet_iterations = 0
         self.interactive, self.bulk = _Worker(_interactive_thread), _Worker(_bulk_thread)
+
+    @cached_property
+    def background(self) -> Pacer:
+        """The pacer of `paced_in_background`."""
+        return Pacer()
 
     def backlog_seconds(self) -> float:
         """Return how long the oldest queued work has been waiting for the processor."""
@@ -192,6 +197,14 @@ async def paced(coroutine: Coroutine[Any, Any, T], work: Work | None = None) -> 
     carry heartbeats. To pace such a task as a part of its request, call `paced` without `work`.
     """
     return await current_pacer().run_steps(coroutine, work or _current_work.get())
+
+
+async def paced_in_background(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Like `paced`, for a control loop's tasks. Their slices are separate from those of requests.
+
+    In a shared queue, a flood of requests would delay replication and the starts after a failover.
+    """
+    return await current_pacer().background.run_steps(coroutine, _BACKGROUND)
 
 
 async def compute(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:

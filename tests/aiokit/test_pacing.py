@@ -70,6 +70,18 @@ async def test_backlog_of_urgent_messages_is_read_first_but_starves_no_request(
     await requests
 
 
+async def test_background_work_does_not_queue_behind_requests(clock: WorkClock) -> None:
+    served: list[float] = []
+
+    async def step(slices: float) -> None:
+        clock.spend(slices)
+        served.append(slices)
+
+    workers = (pacing.paced_in_background(step(0)) for _ in range(3))
+    await asyncio.gather(paced(step(2)), paced(step(2)), *workers)
+    assert served == [2, 0, 0, 0, 2]
+
+
 @pytest.mark.parametrize("in_thread", [False, True])
 async def test_callers_take_turns(clock: WorkClock, in_thread: bool) -> None:
     served: list[int] = []

@@ -18,7 +18,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.pacing import paced
+from blixard.aiokit.pacing import paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
@@ -117,7 +117,9 @@ class Replicator:
         self._flush_requests = 0
         self._flush_waiters: list[tuple[int, asyncio.Event]] = []
         self._task = spawn_restarting(
-            lambda: paced(self._run()), name=f"replication of {uuid}", on_failure=on_failure
+            lambda: paced_in_background(self._run()),
+            name=f"replication of {uuid}",
+            on_failure=on_failure,
         )
 
     def wake(self) -> None:

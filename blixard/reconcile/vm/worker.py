@@ -15,7 +15,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.pacing import paced
+from blixard.aiokit.pacing import paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Observation
@@ -124,7 +124,9 @@ class VmWorker:
         self._on_failure = on_failure
         # Paced, because a resynchronization or a failover wakes hundreds of workers at once.
         self._task = spawn_restarting(
-            lambda: paced(self._run()), name=f"worker of VM {uuid}", on_failure=on_failure
+            lambda: paced_in_background(self._run()),
+            name=f"worker of VM {uuid}",
+            on_failure=on_failure,
         )
 
     def wake(self, *, urgent: bool = False) -> None:
