@@ -49,10 +49,14 @@ def raft_term(cluster: Cluster) -> int:
 
 
 def run_play(directory: Path, daemon: DaemonProcess, token: str = "") -> None:
-    """Read the cluster's status for all hosts of a play at once."""
+    """Read the cluster's status for all hosts of a play at once.
+
+    :param token: for a play during the flood, whose calls can queue beyond the default timeout.
+    """
     inventory = directory / "hosts.ini"
     inventory.write_text(f"host[1:{FORKS}] ansible_connection=local\n")
-    check = {"that": "lookup('blixard.core.blixard', 'cluster').leader != ''"}
+    timeout = f", timeout={CALL_SECONDS}" if token else ""
+    check = {"that": f"lookup('blixard.core.blixard', 'cluster'{timeout}).leader != ''"}
     play(
         directory,
         {"ansible.builtin.assert": check},
