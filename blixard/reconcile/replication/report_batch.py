@@ -15,13 +15,14 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome
 from blixard.model.standby import AdvanceReplicas, ReplicaAdvance
 from blixard.reconcile.replication import plan
+from blixard.state.indexes.changed_vms import WRITES_TRACKED
 
 _log = structlog.get_logger(__name__)
 
 REPORT_SECONDS = 10.0
 """How long a report of replicas may take to be committed."""
-ADVANCES_MAX = 200
-"""Limits the size of one entry, and the time for which applying it blocks each node."""
+ADVANCES_MAX = WRITES_TRACKED // 2
+"""After an entry with more writes than are tracked, every control loop would scan all VMs."""
 
 
 class ReportBatch:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-WRITES_TRACKED = 32
+WRITES_TRACKED = 128
 """The number of writes tracked. A watcher that is further behind must scan the whole table."""
 
 
