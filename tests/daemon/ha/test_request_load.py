@@ -87,7 +87,11 @@ async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Pat
                     asyncio.sleep(SECONDS),
                     asyncio.to_thread(run_play, tmp_path, cluster.daemons[follower], token),
                 )
-                await until(lambda: {name for name, _ in replies} == set(CALLS))
+                await until(
+                    lambda: set(CALLS) - {name for name, _ in replies},
+                    "no call is left without a reply",
+                    holds=lambda unanswered: not unanswered,
+                )
                 print("replies by status:", Counter(status for _, status in replies.elements()))
                 served = {name for name, status in replies if status == HTTPStatus.OK}
                 assert not set(CALLS) - REFUSED - served, replies
