@@ -41,6 +41,13 @@ LINES_IGNORED = 8 * LARGE
 """A function with fewer lines may handle a case that the small site happens not to have."""
 
 
+@pytest.fixture(autouse=True)
+def _endless_time_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The work between two slices would make the counts depend on the machine's load."""
+    for module in ("services.watch.tracker", "aiokit.pacing"):
+        monkeypatch.setattr(f"blixard.{module}.SLICE_SECONDS", float("inf"))
+
+
 @pytest.fixture
 async def idle_node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
     """A node without control loops, which would act on the made-up state."""
