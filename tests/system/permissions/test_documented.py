@@ -72,6 +72,9 @@ TRIED = (
 )
 
 PROMISES = {
+    "cannot take a VM name": (
+        "services/access/test_tenants.py::test_tenant_cannot_take_the_name_of_a_test_guest"
+    ),
     "Every call, over any transport": TABLE,
     "As an admin, set a [quota]": TUTORIAL,
     "and sees only its own VMs": TUTORIAL,
