@@ -55,3 +55,13 @@ def test_deletion_endangers_only_the_best_reachable_point(
     remaining: list[RecoveryPoint], deleted: list[RecoveryPoint], expected: RecoveryPoint | None
 ) -> None:
     assert endangered_point([*remaining, *deleted], deleted.__contains__) == expected
+
+
+def test_damaged_disks_do_not_outrank_newer_damaged_data() -> None:
+    disks = RecoveryPoint(PointKind.DISKS, at_ms=1, reachable=True, verdict=PointVerdict.DAMAGED)
+    newer = replace(disks, kind=PointKind.OLD_DISK, at_ms=2)
+    assert rank_points([disks, newer]) == [newer, disks]
+
+
+def test_deletion_endangers_nothing_without_a_reachable_point() -> None:
+    assert endangered_point([RecoveryPoint(id="a")], lambda point: point.id == "a") is None

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.network import NetworkRecord, NetworkSpec
+from blixard.model.placement import PlacementRules
+from blixard.model.pool import DiskLocation, PoolReport
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
@@ -18,6 +20,7 @@ from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.vm import tenant_transfer
 from tests.support.clusters.records import (
+    NODES,
     ON_NAS,
     accepted,
     image,
@@ -145,3 +148,31 @@ def test_pool_quota_limits_a_tenant() -> None:
     state = acme_with(nas(quotas_mib={"acme": 1}))
     assert refusal(state, create(IN_POOL)) is None
     assert refusal(state, create(IN_POOL, disk_bytes=2 << 20)) is Code.RESOURCE_EXHAUSTED
+
+
+def test_vm_is_not_transferred_during_a_disk_move() -> None:
+    web = vm(root_location=DiskLocation(target="nas"))
+    assert tenant_transfer.transfer_blocker(state_with(web), web)
+
+
+@pytest.mark.parametrize(
+    ("record", "code"),
+    [
+        (volume(tenant="acme", deleting=True), Code.CONFLICT),
+        (volume(tenant="acme", node="n2"), Code.CONFLICT),
+        (volume(tenant="acme", file_location=DiskLocation(target="nas")), Code.FAILED_PRECONDITION),
+    ],
+)
+def test_own_volume_must_also_be_available(record: object, code: Code) -> None:
+    assert refusal(acme_with(record), create(WITH_VOLUME)) is code
+
+
+@pytest.mark.parametrize(("enforced", "code"), [(True, Code.RESOURCE_EXHAUSTED), (False, None)])
+def test_full_pool_takes_no_disk_if_limits_are_enforced(enforced: bool, code: Code | None) -> None:
+    full = replace(nas(), reports=dict.fromkeys(NODES, PoolReport("t", size_mib=1024, free_mib=0)))
+    state = replace(acme_with(full), placement_rules=PlacementRules(enforced=enforced))
+    assert refusal(state, create(IN_POOL)) is code
+
+
+def test_vm_keeps_an_interface_whose_network_has_left_the_node() -> None:
+    assert refusal(state_with(ON_NETWORK, last_network_number=1), transfer(ON_NETWORK)) is None

@@ -9,10 +9,18 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.live_copy import LiveCopyStatus
+from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
-from blixard.model.replicated.live_copy import CancelLiveCopy, LiveCopy
+from blixard.model.replicated.live_copy import (
+    CancelLiveCopy,
+    LiveCopy,
+    ReplacedVm,
+    ReturningSettings,
+)
+from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.records import VmReport
-from tests.support.clusters.records import accepted, refusal, state_with, vm, volume
+from blixard.state.backup.live_copies import as_replaced
+from tests.support.clusters.records import accepted, nas, refusal, state_with, vm, volume
 
 COPY = LiveCopy("copy", LiveCopyStatus(), {"store": "nas", "backup": "b1"}, volumes=("data",))
 CANCEL = CancelLiveCopy("web", "copy")
@@ -60,3 +68,26 @@ def test_backup_is_in_use_until_the_cancellation(
 ) -> None:
     deletion = NoteVmBackups("deleted", store, name="web", tenant="default", backups=("b1",))
     assert refusal(state_with(vm(live_copy=COPY, **fields), vm("other")), deletion) is code
+
+
+@pytest.mark.parametrize(
+    ("body", "code"),
+    [
+        (DropPool("nas"), Code.FAILED_PRECONDITION),
+        (PutPool(nas().spec, nas().id, expect_revision=1), None),
+        (PutPool(replace(nas().spec, nodes=("n2",)), nas().id, 1), Code.FAILED_PRECONDITION),
+    ],
+)
+def test_pool_with_the_replaced_disks_stays_on_the_node(body: c.Body, code: Code | None) -> None:
+    web = vm(live_copy=replace(COPY, replaced=ReplacedVm(b"", pool="nas")))
+    assert refusal(state_with(web, level=c.ACTIVITIES_LEVEL), body) is code
+    assert refusal(state_with(web, level=c.ACTIVITIES_LEVEL - 1), body) is None
+    assert refusal(state_with(vm()), body) is None
+
+
+def test_replaced_vm_returns_with_the_planned_settings() -> None:
+    earlier = vm(spec={"security_groups": ("deleted",)})
+    web = vm(live_copy=replace(COPY, replaced=as_replaced(state_with(), earlier, ())))
+    settings = ReturningSettings(nics=(), network_config="", security_groups=(), disks=())
+    returned = accepted(state_with(web), replace(CANCEL, settings=settings)).vms["web"]
+    assert returned.spec.security_groups == ()

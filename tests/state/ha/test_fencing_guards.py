@@ -28,8 +28,8 @@ from blixard.model.replicated.handover import (
     ConfirmHandover,
     HandoverRecord,
 )
-from blixard.model.replicated.records import VmRecord, VmReport
-from blixard.model.vm_recovery import RecoverVm
+from blixard.model.replicated.records import Restoring, VmRecord, VmReport
+from blixard.model.vm_recovery import FinishRecovery, RecoverVm
 from blixard.state import failover
 from blixard.state.ha import arming
 from tests.support.clusters.records import (
@@ -39,9 +39,11 @@ from tests.support.clusters.records import (
     accepted,
     nas,
     old_disk,
+    recovery,
     refusal,
     replica,
     state_with,
+    unreachable,
     vm,
     volume,
 )
@@ -208,3 +210,35 @@ def test_handover_does_not_vouch_for_other_old_disks() -> None:
     assert {key for key, old in state.old_disks.items() if not old.handed_over} == {
         old.id for old in others
     }
+
+
+def test_unfinished_failover_allows_one_handover() -> None:
+    begin = BeginHandover("web", 1, 0, "", is_automatic=False)
+    state = accepted(state_with(vm(recovery=recovery(awaits_takeover=True))), begin)
+    assert refusal(state, replace(begin, expect_revision=2)) is Code.CONFLICT
+    restoring = vm(restoring=Restoring("restore", "store", "b1"))
+    assert refusal(state_with(restoring), begin) is Code.CONFLICT
+
+
+def test_renewal_of_an_earlier_turn_is_refused_only_after_a_shutdown() -> None:
+    state, renewal = state_with(ARMED, LEASE), RenewLease("n1", NOW_MS, 30_000, turn=0)
+    assert refusal(accepted(state, DisarmVms(())), renewal) is None
+    assert refusal(accepted(state, ReleaseLease(host_shuts_down=True)), renewal) is Code.CONFLICT
+
+
+def test_unknown_node_gets_no_lease() -> None:
+    assert refusal(state_with(), RenewLease("n9", NOW_MS, 30_000), "n9") is Code.NOT_FOUND
+
+
+def test_vm_does_not_fail_over_to_an_unreachable_node() -> None:
+    state = state_with(ARMED, EXPIRED, unreachable("n2"))
+    assert refusal(state, AFTER_EXPIRY) is Code.FAILED_PRECONDITION
+
+
+def test_takeover_finishes_once_and_only_for_its_epoch() -> None:
+    state = accepted(state_with(SHARED_VM, EXPIRED), AFTER_EXPIRY)
+    finish = FinishRecovery("web", epoch=1, copy_at_ms=NOW_MS)
+    assert refusal(state, replace(finish, epoch=0), "n2") is Code.CONFLICT
+    state = accepted(state, finish, "n2")
+    assert not state.vms["web"].recovering
+    assert refusal(state, finish, "n2") is Code.CONFLICT

@@ -9,11 +9,15 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.live_copy import LiveCopyStatus
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, DeleteOldDisk
 from blixard.state.replication import old_disks
 from tests.support.clusters.records import (
     NOW_MS,
+    ROOT_DAMAGE,
     accepted,
     old_disk,
     recovery,
@@ -109,3 +113,18 @@ def test_data_is_given_up_only_on_request_and_then_stays_given_up() -> None:
     for requested, recorded in ((UNSET, UNSET), (True, True), (UNSET, True)):
         state = accepted(state, DeleteOldDisk("old", data_lost=requested))
         assert state.old_disks["old"] == old_disk(deleting=True, data_lost=recorded)
+
+
+@pytest.mark.parametrize(
+    ("fields", "level"),
+    [
+        ({"disk_damage": ROOT_DAMAGE}, OLD_DISK_RETURN_LEVEL),
+        ({"live_copy": LiveCopy("copy", LiveCopyStatus())}, c.ACTIVITIES_LEVEL),
+    ],
+)
+def test_damaged_and_partial_disks_are_marked_from_their_feature_level(
+    fields: dict[str, Any], level: int
+) -> None:
+    for active in (level - 1, level):
+        state = old_disks.record_old_disk(state_with(level=active), vm(**fields), "n1", ())
+        assert [old.is_damaged for old in state.old_disks.values()] == [active == level]

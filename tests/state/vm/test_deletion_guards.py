@@ -18,9 +18,11 @@ from blixard.model.replicated.deleted_vms import (
     PurgeDeletedVm,
     RemoveDeletedVm,
     RetainVm,
+    UndeleteVm,
 )
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.records import VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord, SnapshotScope
 from blixard.model.vm import SnapshotState
 from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL
@@ -128,3 +130,18 @@ def test_only_its_node_removes_a_deleted_vm_and_only_after_a_purge() -> None:
 )
 def test_volume_deletion(records: list[object], code: Code | None) -> None:
     assert refusal(state_with(*records), c.DeleteVolume("data", expect_revision=1)) is code
+
+
+def test_vm_is_not_retained_while_retention_is_off() -> None:
+    assert retention.seconds_for(state_with(), vm()) is UNSET
+
+
+@pytest.mark.parametrize(("home", "kept"), [("n2", "n2"), ("removed", UNSET)])
+def test_undeleted_vm_keeps_only_a_home_that_exists(home: str, kept: object) -> None:
+    state = state_with(DeletedVmRecord(vm(home=home, report=VmReport())))
+    assert accepted(state, UndeleteVm("web", 1, "web")).vms["web"].home == kept
+
+
+def test_volume_deletion_outdates_concurrent_changes() -> None:
+    state = accepted(state_with(volume()), c.DeleteVolume("data", expect_revision=1))
+    assert state.volumes["data"] == volume(deleting=True, revision=2)
