@@ -1,4 +1,4 @@
-"""An `OperatedCluster` whose daemons run on a `VirtualLoop`. See docs/development/simulation.md."""
+"""An `OperatedCluster` whose daemons run on a `VirtualLoop`."""
 
 from __future__ import annotations
 
