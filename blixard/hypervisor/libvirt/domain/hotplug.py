@@ -66,6 +66,9 @@ def update(
         )
         if live is not None:
             renew_leases(running, live, addresses)
+        # A handle keeps the ID that the domain had at the lookup, and each start has a new ID.
+        if connect.lookupByUUIDString(domain.uuid).ID() != running.ID():
+            return  # The guest was started again, and must not get the earlier boot's revision.
         running.setMetadata(
             libvirt.VIR_DOMAIN_METADATA_ELEMENT,
             mark_xml(booted, owner, boot_revision=boot_revision, platform=platform),
