@@ -1,7 +1,7 @@
 """Stores the usage history of a node: ``usage/host.rings`` and ``usage/UUID.rings`` for each VM.
 
 A file gets its full size when it is created, so the history keeps working when the disk fills up.
-Files are never synced: a power loss costs the samples of the last half minute.
+Files are never synced: a power loss costs the writes of the last half minute.
 """
 
 from __future__ import annotations

@@ -10,6 +10,7 @@ import asyncio
 import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,7 @@ from blixard.model.requests.usage import (
     UsageRange,
 )
 from blixard.state.cluster import ClusterState
+from blixard.usage.batches import Batches, UnwrittenSamples
 from blixard.usage.history import HOST, UsageHistory
 from blixard.usage.host import read_host_counters
 from blixard.usage.rates import newest_sample_ms, usage_between
@@ -70,6 +72,7 @@ class UsageRecorder:
         self._ports = ports
         self._on_failure = on_failure
         self._history = UsageHistory(ports.data_dir)
+        self._unwritten = UnwrittenSamples()  # changed only in the history thread
         self._backend: UsageBackend | None = None
         self._sampling_thread: CallThreads | None = None
         self._history_thread: CallThreads | None = None
@@ -99,8 +102,11 @@ class UsageRecorder:
         self._backend = backend
 
     async def close(self) -> None:
-        """Stop sampling, without waiting for the disk."""
+        """Stop sampling, and write the remaining samples unless the disk hangs."""
         await cancel_and_wait_all(self._tasks)
+        if self._unwritten:
+            with suppress(BlixardError):
+                await self._call_history(lambda: self._write(self._unwritten.take()))
         for thread in filter(None, (self._sampling_thread, self._history_thread)):
             thread.stop()
         self._sampling_thread = self._history_thread = None
@@ -123,7 +129,11 @@ class UsageRecorder:
         :raises BlixardError: UNAVAILABLE if the disk fails or hangs.
         """
         now_ms, node = self._ports.now_ms(), self._ports.node
-        read = partial(self._history.read, subject, usage_range, now_ms=now_ms, node=node)
+
+        def read() -> GetLocalUsageReply:
+            self._write(self._unwritten.take([subject]))
+            return self._history.read(subject, usage_range, now_ms=now_ms, node=node)
+
         return await self._call_history(read)
 
     async def sample(self) -> None:
@@ -154,7 +164,7 @@ class UsageRecorder:
         # Catch up with the log first, because an existing VM may be missing from a stale state.
         await self._ports.read_index()
         deleted = [uuid for uuid in uuids if uuid not in self._ports.state().vms]
-        await self._call_history(partial(self._history.remove, deleted))
+        await self._call_history(partial(self._remove, deleted))
 
     async def _sample_periodically(self) -> None:
         self._previous = await self.read_counters()
@@ -181,11 +191,14 @@ class UsageRecorder:
         guests = {} if self._backend is None else self._backend.read_usage_counters()
         return {HOST: host, **guests}
 
-    def _write_backlog(self) -> None:
-        """Write the queued samples, and measure the disk space. Runs in the history thread."""
+    def _remove(self, subjects: list[str]) -> None:
+        self._unwritten.take(subjects)
+        self._history.remove(subjects)
+
+    def _write(self, batches: Batches) -> None:
         errors, tried = [], False
-        while self._backlog:
-            for subject, sample in self._backlog.popleft().items():
+        for subject, samples in batches.items():
+            for sample in samples:
                 tried = True
                 try:
                     self._history.add(subject, sample)
@@ -197,6 +210,11 @@ class UsageRecorder:
             _log.warning("failed to write the usage history", error=str(errors[0]))
         if tried:  # a call without samples does not show that the disk has recovered
             self._can_write = not errors
+
+    def _write_backlog(self) -> None:
+        """Write the queued samples, and measure the disk space. Runs in the history thread."""
+        while self._backlog:
+            self._write(self._unwritten.add_round(self._backlog.popleft()))
         stats = os.statvfs(self._ports.data_dir)
         used = (stats.f_blocks - stats.f_bfree) * stats.f_frsize
         # Like df, leave out the blocks that are reserved for root, which QEMU cannot use.
