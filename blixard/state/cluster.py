@@ -11,7 +11,7 @@ An *armed* VM is a VM that its node will fence if the node's lease expires.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -56,6 +56,7 @@ from blixard.state.indexes.changed_vms import VmWrites
 from blixard.state.indexes.failover_demand import DemandIndex
 from blixard.state.indexes.node_load import Load
 from blixard.state.indexes.node_usage import MemoryUsageIndex
+from blixard.state.indexes.on_demand import VmGroup, vm_counts
 
 LEVEL_BEFORE_MEMBERS = 2
 """The feature level of a cluster whose log does not record a level."""
@@ -203,6 +204,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     def visible_vms(self) -> Iterable[VmRecord]:
         """Return the visible VMs. Only a tenant's view of the state (`ScopedState`) hides any."""
         return self.vms.values()
+
+    def visible_vm_counts(self) -> Mapping[VmGroup, int]:
+        """Return the number of visible VMs by tenant, node and state."""
+        return vm_counts(self.vms)
 
     def vms_on(self, node: str) -> list[VmRecord]:
         """Return the VMs of a node, without scanning the VMs of other nodes."""

@@ -7,7 +7,7 @@ taken.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from msgspec import UNSET
@@ -24,6 +24,7 @@ from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.indexes.on_demand import VmGroup
 
 
 class ScopedState(ClusterState, frozen=True, kw_only=True):
@@ -46,6 +47,11 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
     def visible_vms(self) -> Iterable[VmRecord]:
         """Return the VMs of the view's tenants."""
         return [vm for vm in self.vms.values() if vm.owner in self.tenants]
+
+    def visible_vm_counts(self) -> Mapping[VmGroup, int]:
+        """Return the counts of the view's tenants."""
+        counts = super().visible_vm_counts()
+        return {group: count for group, count in counts.items() if group.tenant in self.tenants}
 
     def vms_on(self, node: str) -> list[VmRecord]:
         """Return the visible VMs of a node."""

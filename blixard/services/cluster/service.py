@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 
 from blixard import __version__
@@ -26,7 +27,7 @@ class ClusterService:
     ) -> r.GetClusterStatusReply:
         """Return the leader, the nodes and resource counts."""
         node_ctx, state = ctx.node_ctx, ctx.node_ctx.state
-        vms, old_disks = list(state.visible_vms()), disks_using_space(state)
+        old_disks = disks_using_space(state)
         stores = () if ctx.call.principal.tenants else node_ctx.backups.health.values()
         return r.GetClusterStatusReply(
             cluster_id=state.cluster_id,
@@ -34,8 +35,8 @@ class ClusterService:
             version=__version__,
             applied_index=node_ctx.consensus.applied_index,
             nodes=_node_views(state),
-            vms=len(vms),
-            vms_running=views.count_running(vms, state),
+            vms=sum(state.visible_vm_counts().values()),
+            vms_running=views.count_running(state),
             images=len(state.images),
             ca_sha256=node_ctx.ca_sha256,
             old_disks=len(old_disks),
@@ -71,4 +72,7 @@ def leader_name(node_ctx: NodeContext) -> str:
 
 def _node_views(state: ClusterState) -> tuple[Node, ...]:
     records = sorted(state.nodes.values(), key=lambda node: node.name)
-    return tuple(views.node(record, state) for record in records)
+    counts: Counter[str] = Counter()
+    for group, count in state.visible_vm_counts().items():
+        counts[group.node] += count
+    return tuple(views.node(record, state, vms=counts[record.name]) for record in records)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from enum import Enum
 from functools import cache, lru_cache
 from typing import Any
@@ -109,10 +109,14 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
     )
 
 
-def count_running(records: Iterable[VmRecord], state: ClusterState) -> int:
-    """Count the VMs whose `status` has the state RUNNING."""
+def count_running(state: ClusterState) -> int:
+    """Count the visible VMs whose `status` has the state RUNNING."""
     unreachable = {name for name in state.nodes if unreachable_since(state, name)}
-    return sum(vm.state is VmState.RUNNING and vm.node not in unreachable for vm in records)
+    return sum(
+        count
+        for group, count in state.visible_vm_counts().items()
+        if group.state is VmState.RUNNING and group.node not in unreachable
+    )
 
 
 def _migration_message(record: VmRecord, state: ClusterState) -> str:

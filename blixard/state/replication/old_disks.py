@@ -28,6 +28,7 @@ from blixard.model.vm_recovery import (
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Resource
 from blixard.state.cluster import ClusterState
+from blixard.state.indexes.on_demand import occupied_uuids
 from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
@@ -101,14 +102,13 @@ def after_return(state: ClusterState, vm: VmRecord) -> ClusterState:
 
 def old_files_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return a reason if old files on `node` still occupy the VM's paths, or else ''."""
-    for old_disk in state.old_disks.values():
-        if old_disk.node == node and old_disk.awaited:
-            volumes = (state.volumes[disk.volume].uuid for disk in vm.spec.disks)
-            if old_disk.vm == vm.uuid or any(uuid in old_disk.volumes for uuid in volumes):
-                return (
-                    f"node {node} has not set aside the old disks of VM {vm.name} yet: the node "
-                    "does so automatically when it is reachable again"
-                )
+    occupied = occupied_uuids(state.old_disks).get(node)
+    volumes = (state.volumes[disk.volume].uuid for disk in vm.spec.disks)
+    if occupied and (vm.uuid in occupied or any(uuid in occupied for uuid in volumes)):
+        return (
+            f"node {node} has not set aside the old disks of VM {vm.name} yet: the node "
+            "does so automatically when it is reachable again"
+        )
     return ""
 
 

@@ -121,4 +121,4 @@ def test_count_of_running_vms_agrees_with_their_status(cluster: HaCluster) -> No
     cluster.commit(c.NoteSilence(node="n2", silent=True))
     state = cluster.state
     states = [views.status(vm, state).state for vm in state.vms.values()]
-    assert views.count_running(state.vms.values(), state) == states.count(VmState.RUNNING) == 3
+    assert views.count_running(state) == states.count(VmState.RUNNING) == 3
