@@ -51,6 +51,8 @@ HANDOVER_CHECK_MS = 1000
 """The interval between searches for VMs that are down on a reachable node."""
 RETRY_SECONDS = 1.0
 """The pause after a failed proposal."""
+PROPOSALS_AT_ONCE = 32
+"""Hundreds of failovers in one batch would keep Raft busy for longer than an election timeout."""
 BMC_PAUSE_SECONDS = 3.0
 """The pause between two queries of one BMC."""
 
@@ -210,7 +212,17 @@ class HaLeaderLoop:
         self._jobs[key] = spawn(job, name=key, on_failure=self._on_failure)
 
     async def _propose_all(self, commands: list[Body]) -> None:
-        if not all(await asyncio.gather(*map(self._propose, commands))):
+        leader_since_ms, applied = self._watch.leader_since_ms, []
+        for first in range(0, len(commands), PROPOSALS_AT_ONCE):
+            watch = self._watch
+            if first and (
+                watch.leader_since_ms != leader_since_ms
+                or cluster_brake(self._ports.state(), watch)
+            ):
+                break
+            batch = commands[first : first + PROPOSALS_AT_ONCE]
+            applied += await asyncio.gather(*map(self._propose, batch))
+        if not all(applied):
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _propose(self, command: Body) -> bool:

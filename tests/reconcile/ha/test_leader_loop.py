@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import RaftStatus
@@ -15,6 +16,7 @@ from blixard.model.ha import FencedBy
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.ha import ExpireLease
 from blixard.model.replicated.records import Outcome
+from blixard.model.vm_recovery import RecoverVm
 from blixard.reconcile.ha.leader_loop import CHECK_SECONDS, HaLeaderLoop, HaPorts
 from blixard.scheduler.ha.expiry import BmcQuery
 from blixard.scheduler.ha.timings import HaTimings
@@ -114,3 +116,22 @@ async def test_outage_is_noticed_although_the_engine_names_a_leader(leader: Lead
     assert leader.nodes() == {"n1"}
     await leader.run(30)
     assert leader.nodes() == {"n2"}
+
+
+async def test_disarming_stops_a_failover_between_its_batches(
+    leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.ha.leader_loop.PROPOSALS_AT_ONCE", 8)
+    cluster, propose, failovers = leader.cluster, leader.cluster.propose, []
+
+    def disarm_after_two_batches(body: c.Body) -> Outcome:
+        outcome = propose(body)
+        if isinstance(body, RecoverVm):
+            failovers.append(body)
+            cluster.state = replace(cluster.state, ha_disarmed=len(failovers) >= 16)
+        return outcome
+
+    monkeypatch.setattr(cluster, "propose", disarm_after_two_batches)
+    leader.bmc_answer.set()
+    await leader.run(23)
+    assert (len(failovers), len(cluster.state.vms_on("n2"))) == (16, 16)
