@@ -91,3 +91,8 @@ def test_replaced_vm_returns_with_the_planned_settings() -> None:
     settings = ReturningSettings(nics=(), network_config="", security_groups=(), disks=())
     returned = accepted(state_with(web), replace(CANCEL, settings=settings)).vms["web"]
     assert returned.spec.security_groups == ()
+
+
+def test_backup_that_a_live_restore_reads_can_be_verified() -> None:
+    note = NoteVmBackups("verified", "nas", name="web", tenant="default", backups=("b1",))
+    assert refusal(state_with(vm(live_copy=COPY)), note) is None

@@ -28,6 +28,7 @@ from blixard.model.replicated.handover import (
     ConfirmHandover,
     HandoverRecord,
 )
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm
 from blixard.state import failover
@@ -242,3 +243,16 @@ def test_takeover_finishes_once_and_only_for_its_epoch() -> None:
     state = accepted(state, finish, "n2")
     assert not state.vms["web"].recovering
     assert refusal(state, finish, "n2") is Code.CONFLICT
+
+
+def test_node_that_is_no_member_gets_no_lease() -> None:
+    state = state_with(members={"n1": MemberRecord(name="n1", id=1, role=MemberRole.VOTER)})
+    assert refusal(state, RenewLease("n1", NOW_MS, 30_000)) is None
+    assert refusal(state, RenewLease("n2", NOW_MS, 30_000)) is Code.NOT_FOUND
+
+
+def test_unconfirmed_handover_does_not_hide_the_lag_of_a_replica() -> None:
+    web = replace(ARMED, handover=HANDOVER, standbys=(replica(taken_at_ms=1),))
+    assert refusal(state_with(web, replace(EXPIRED, renewed_at_ms=1)), AFTER_EXPIRY) is None
+    late = replace(EXPIRED, renewed_at_ms=1000 * NOW_MS)
+    assert refusal(state_with(web, late), AFTER_EXPIRY) is Code.CONFLICT

@@ -128,3 +128,7 @@ def test_damaged_and_partial_disks_are_marked_from_their_feature_level(
     for active in (level - 1, level):
         state = old_disks.record_old_disk(state_with(level=active), vm(**fields), "n1", ())
         assert [old.is_damaged for old in state.old_disks.values()] == [active == level]
+
+
+def test_old_disk_of_a_deleted_vm_can_be_deleted() -> None:
+    assert accepted(state_with(old_disk()), DeleteOldDisk("old")).old_disks["old"].deleting
