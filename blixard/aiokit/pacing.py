@@ -10,14 +10,15 @@ from __future__ import annotations
 import asyncio
 import time
 import types
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import cached_property, partial
-from typing import Any, NamedTuple, ParamSpec, TypeVar
+from time import thread_time
+from typing import Any, ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
-from blixard.aiokit.turn_queue import TurnQueue
+from blixard.aiokit.turn_queue import TurnQueue, Work
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -41,17 +42,15 @@ would read Raft's messages more slowly than they arrive.
 _PAUSE_ITERATIONS_MAX = 500
 _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.001, 0.05
 _WAKE_AT_ONCE = 16
+_STEP_CHARGE_MAX, _COMPUTE_CHARGE_MAX = 0.03, 1.0
+"""The most seconds that one turn costs its caller.
+
+A longer turn has usually met a garbage collection, or has computed a result that others share.
+"""
 
 # More threads would add no throughput under the GIL, and would lengthen the loop's waits.
 _interactive_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="compute")
 _bulk_thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="bulk compute")
-
-
-class Work(NamedTuple):
-    """Identifies paced work. Callers take turns, and `name` appears in reports of stalls."""
-
-    caller: str = ""
-    name: str = ""
 
 
 _BACKGROUND = Work()
@@ -66,13 +65,16 @@ class _Worker:
         self._thread, self._is_busy = thread, False
 
     async def run(self, function: Callable[[], T]) -> T:
+        work, clock = _current_work.get(), running_clock()
         try:
             if self.queue or not self._try_acquire():
-                await self.queue.wait(_current_work.get().caller, self._try_acquire)
+                await self.queue.wait(work, self._try_acquire)
+            began_at = clock()
             try:
                 return await asyncio.get_running_loop().run_in_executor(self._thread, function)
             finally:
                 self._is_busy = False
+                self.queue.charge(work, min(clock() - began_at, _COMPUTE_CHARGE_MAX))
         finally:
             # A task that is cancelled just after its wake-up must pass its turn on as well.
             if not self._is_busy:
@@ -89,7 +91,8 @@ class Pacer:
     def __init__(self) -> None:
         self.running: Work | None = None
         self._steps = TurnQueue()
-        self._slice_began_at = self._used_seconds = 0.0
+        self._just_finished: object = None
+        self._finished_at = self._slice_began_at = self._used_seconds = 0.0
         self._quiet_iterations = 0
         self.interactive, self.bulk = _Worker(_interactive_thread), _Worker(_bulk_thread)
 
@@ -107,25 +110,36 @@ class Pacer:
     def run_steps(self, coroutine: Coroutine[Any, Any, T], work: Work) -> Generator[Any, None, T]:
         """Drive `coroutine` as ``await`` does, but wait for a time slice before each step."""
         error: BaseException | None = None
-        clock = running_clock()
+        clock, task = running_clock(), asyncio.current_task()
+        # A stream paces each item separately, and must not queue again for every item. In return,
+        # the time for sending the previous item counts against the slice.
+        if keeps_turn := task is not None and self._just_finished is task:
+            self._charge(self._finished_at, clock())
         while True:
             is_cancelled = error is not None and not isinstance(error, Exception)
-            if not is_cancelled and (self._steps or not self._try_step()):
+            has_turn, keeps_turn = keeps_turn or not self._steps, False
+            if not is_cancelled and not (has_turn and self._try_step()):
                 try:
-                    yield from self._steps.wait(work.caller, self._try_step).__await__()
+                    yield from self._steps.wait(work, self._try_step).__await__()
                 except BaseException as interruption:
                     error = interruption
             token, self.running, began_at = _current_work.set(work), work, clock()
+            cpu_before = thread_time()
             try:
                 awaited = coroutine.send(None) if error is None else coroutine.throw(error)
             except StopIteration as end:
+                if not is_cancelled:
+                    self._keep_turn_for_this_iteration(task, clock())
                 result: T = end.value
                 return result
             finally:
                 error = self.running = None
                 _current_work.reset(token)
                 if not is_cancelled:  # A coroutine can be closed after its loop has ended.
-                    self._charge(began_at, clock())
+                    # The caller does not pay for the time in which other threads have run.
+                    now, cpu_seconds = clock(), thread_time() - cpu_before
+                    self._steps.charge(work, min(now - began_at, cpu_seconds, _STEP_CHARGE_MAX))
+                    self._charge(began_at, now)
             try:
                 yield awaited
             except BaseException as thrown:
@@ -133,7 +147,15 @@ class Pacer:
 
     def give_way(self) -> None:
         """Prolong the current pause, because an urgent message has arrived and more may follow."""
-        self._quiet_iterations = 0
+        self._quiet_iterations = self.background._quiet_iterations = 0
+
+    def _keep_turn_for_this_iteration(self, task: object, now: float) -> None:
+        if self._just_finished is None:
+            asyncio.get_running_loop().call_soon(self._end_turn)
+        self._just_finished, self._finished_at = task, now
+
+    def _end_turn(self) -> None:
+        self._just_finished = None
 
     def _try_step(self) -> bool:
         return self._used_seconds < SLICE_SECONDS
@@ -205,6 +227,20 @@ async def paced_in_background(coroutine: Coroutine[Any, Any, T]) -> T:
     In a shared queue, a flood of requests would delay replication and the starts after a failover.
     """
     return await current_pacer().background.run_steps(coroutine, _BACKGROUND)
+
+
+async def in_slices(items: Iterable[T]) -> AsyncIterator[T]:
+    """Yield the items, and end the step whenever it has lasted for a time slice.
+
+    With a step for each item, a long loop would wait for hundreds of turns on a busy node.
+    """
+    clock = running_clock()
+    slice_ends_at = clock() + SLICE_SECONDS
+    for item in items:
+        yield item
+        if clock() >= slice_ends_at:
+            await asyncio.sleep(0)
+            slice_ends_at = clock() + SLICE_SECONDS
 
 
 async def compute(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:

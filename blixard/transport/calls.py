@@ -8,7 +8,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 
-from blixard.aiokit.pacing import Work, paced
+from blixard.aiokit.pacing import paced
+from blixard.aiokit.turn_queue import Work
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.observability.failed_requests import record_failure

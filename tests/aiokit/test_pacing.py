@@ -10,7 +10,8 @@ from contextlib import suppress
 import pytest
 
 from blixard.aiokit import pacing
-from blixard.aiokit.pacing import SLICE_SECONDS, Work, compute, current_pacer, paced
+from blixard.aiokit.pacing import SLICE_SECONDS, compute, current_pacer, paced
+from blixard.aiokit.turn_queue import Work
 from tests.support.tasks import start_task
 
 
@@ -27,6 +28,7 @@ class WorkClock:
 def clock(monkeypatch: pytest.MonkeyPatch) -> WorkClock:
     clock = WorkClock()
     monkeypatch.setattr(pacing, "running_clock", lambda: lambda: clock.now)
+    monkeypatch.setattr(pacing, "thread_time", lambda: clock.now)
     return clock
 
 
@@ -83,7 +85,8 @@ async def test_background_work_does_not_queue_behind_requests(clock: WorkClock) 
 
 
 @pytest.mark.parametrize("in_thread", [False, True])
-async def test_callers_take_turns(clock: WorkClock, in_thread: bool) -> None:
+@pytest.mark.parametrize("other", [Work("other"), Work("flood", "another method")])
+async def test_callers_take_turns(clock: WorkClock, in_thread: bool, other: Work) -> None:
     served: list[int] = []
 
     async def request(number: int) -> None:
@@ -94,9 +97,41 @@ async def test_callers_take_turns(clock: WorkClock, in_thread: bool) -> None:
             served.append(number)
 
     flood = [paced(request(number), Work("flood")) for number in range(100)]
-    await asyncio.gather(*flood, paced(request(100), Work("other")))
-    assert served == [0, 1, 100, *range(2, 100)]
+    await asyncio.gather(*flood, paced(request(100), other))
+    assert served.index(100) <= 2
+    assert [number for number in served if number != 100] == list(range(100))
     assert current_pacer().backlog_seconds() == 0
+
+
+async def test_shares_follow_neither_the_cost_of_steps_nor_the_number_of_methods(
+    clock: WorkClock,
+) -> None:
+    used: Counter[str] = Counter()
+
+    async def repeat(caller: str, slices: int) -> None:
+        while used.total() < 80:
+            clock.spend(slices * 1.01)
+            used[caller] += slices
+            await asyncio.sleep(0)
+
+    flood = [paced(repeat("flood", 3), Work("flood", str(method))) for method in range(10)]
+    await asyncio.gather(*flood, paced(repeat("other", 1), Work("other")))
+    assert abs(used["flood"] - used["other"]) <= 8
+
+
+async def test_long_loop_ends_its_step_once_for_each_slice(clock: WorkClock) -> None:
+    items_by_iteration, iteration = Counter(), 0
+
+    async def visit() -> None:
+        async for _ in pacing.in_slices(range(9)):
+            clock.spend(0.4)
+            items_by_iteration[iteration] += 1
+
+    task = start_task(visit())
+    while not task.done():
+        iteration += 1
+        await asyncio.sleep(0)
+    assert list(items_by_iteration.values()) == [3, 3, 3]
 
 
 async def test_work_that_is_cancelled_in_the_queue_cleans_up(clock: WorkClock) -> None:
@@ -154,3 +189,20 @@ async def test_bulk_work_does_not_delay_other_computations() -> None:
     await asyncio.sleep(0)
     await compute(release.set)
     assert await bulk
+
+
+async def test_stream_keeps_its_turn_until_the_slice_ends(clock: WorkClock) -> None:
+    served: list[str] = []
+
+    async def step(name: str, slices: float) -> None:
+        clock.spend(slices)
+        served.append(name)
+
+    async def stream() -> None:
+        for _ in range(6):
+            await paced(step("s", 0.2), Work("stream"))
+            clock.spend(0.2)  # sends the item
+
+    first, *flood = (paced(step("f", 1.5), Work("flood")) for _ in range(4))
+    await asyncio.gather(first, stream(), *flood)
+    assert "".join(served) == "fsssfsssff"

@@ -8,8 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from blixard.aiokit.pacing import Work, paced
+from blixard.aiokit.pacing import paced
 from blixard.aiokit.stalls import NOT_SCHEDULED, PROBE_SECONDS, Stall, StallDetector, explain
+from blixard.aiokit.turn_queue import Work
 
 
 async def block(detector: StallDetector) -> None:

@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from msgspec import UNSET
 
-from blixard.aiokit.pacing import compute, compute_in_bulk, paced
+from blixard.aiokit.pacing import compute, compute_in_bulk, in_slices, paced
 from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
 from blixard.model.replicated import commands as c
@@ -225,11 +225,10 @@ async def _batch_options(
     )
 
     async def measure(remaining: Iterator[VmRecord]) -> None:
-        for vm in remaining:
+        async for vm in in_slices(remaining):  # a measurement may return without suspending
             measurement = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
             if measurement is not None:
                 measurements[vm.uuid] = to_vm_measurement(measurement)
-            await asyncio.sleep(0)  # a measurement may return without suspending
 
     for _ in range(ROUNDS_MAX):
         selected = await compute_in_bulk(select_vms, node_ctx.state, options)
@@ -238,9 +237,8 @@ async def _batch_options(
             break
         remaining = iter(vms)
         await asyncio.gather(*(paced(measure(remaining)) for _ in vms[:MEASURE_CONCURRENCY]))
-        for vm in vms:
+        async for vm in in_slices(vms):  # evaluating policies is slow
             forbidden[vm.uuid] = forbidden_targets(ctx, vm)
-            await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop
     is_small_enough = len(forbidden) * len(node_ctx.state.nodes) <= EXPLAINED_PAIRS_MAX
     return replace(options, explain=request.dry_run and is_small_enough)
 

@@ -6,8 +6,9 @@ import asyncio
 from contextlib import suppress
 from typing import NamedTuple
 
-from blixard.aiokit.pacing import Work, paced
+from blixard.aiokit.pacing import paced
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.turn_queue import Work
 from blixard.aiokit.watermark import Watermark
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code

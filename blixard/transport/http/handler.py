@@ -12,7 +12,8 @@ from contextlib import aclosing
 import msgspec
 from aiohttp import web
 
-from blixard.aiokit.pacing import Work, compute, paced
+from blixard.aiokit.pacing import compute, paced
+from blixard.aiokit.turn_queue import Work
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema.methods import BY_KEY, Kind, Method

@@ -17,7 +17,7 @@ from bench.ansible.playbook import play
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from tests.support.clusters.daemons import Cluster
-from tests.support.clusters.running_site import CALL_SECONDS, running_site, running_vms_by_node
+from tests.support.clusters.running_site import CALL_SECONDS, running_site
 from tests.support.clusters.site_callers import CALLS, repeating_calls
 from tests.support.clusters.site_requests import REFUSED
 from tests.support.programs.daemon import DaemonProcess
@@ -48,22 +48,19 @@ def raft_term(cluster: Cluster) -> int:
     return max(int(record["term"]) for record in events if record["event"] == "leader_changed")
 
 
-def run_play(directory: Path, daemon: DaemonProcess, token: str = "") -> None:
-    """Read the cluster's status for all hosts of a play at once.
-
-    :param token: for a play during the flood, whose calls can queue beyond the default timeout.
-    """
+def run_play(directory: Path, daemon: DaemonProcess, token: str) -> None:
+    """Read the cluster's status for all hosts of a play at once, with the default timeout."""
     inventory = directory / "hosts.ini"
     inventory.write_text(f"host[1:{FORKS}] ansible_connection=local\n")
-    timeout = f", timeout={CALL_SECONDS}" if token else ""
-    check = {"that": f"lookup('blixard.core.blixard', 'cluster'{timeout}).leader != ''"}
+    check = {"that": "lookup('blixard.core.blixard', 'cluster').leader != ''"}
     play(
         directory,
         {"ansible.builtin.assert": check},
         ANSIBLE_INVENTORY=str(inventory),
         ANSIBLE_FORKS=str(FORKS),
-        BLIXARD_ENDPOINT=daemon.https_endpoint if token else daemon.endpoint,
-        **({"BLIXARD_TOKEN": token, "BLIXARD_CA_FILE": daemon.ca_file} if token else {}),
+        BLIXARD_ENDPOINT=daemon.https_endpoint,
+        BLIXARD_TOKEN=token,
+        BLIXARD_CA_FILE=daemon.ca_file,
     )
 
 
@@ -75,12 +72,11 @@ async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Pat
         term, disarmed = raft_term(cluster), count_events(cluster, DISARMED)
         print(f"{VMS} VMs are protected")
         try:
-            await asyncio.to_thread(run_play, tmp_path, cluster.daemons[follower])
-            # Callers take turns. On the socket, the play would share the turn of the whole flood.
+            # On the socket, the play would divide one caller's share with the whole flood.
             async with AsyncClient(cluster.endpoint(leader)) as client:
                 token = await client.create_token("play", Role.VIEWER)
             async with (
-                AsyncClient(cluster.endpoint(leader), timeout=CALL_SECONDS) as client,
+                AsyncClient(cluster.endpoint("a1"), timeout=CALL_SECONDS) as client,
                 repeating_calls(flooded, CALLERS) as replies,
             ):
                 await asyncio.gather(
@@ -88,24 +84,33 @@ async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Pat
                     asyncio.to_thread(run_play, tmp_path, cluster.daemons[follower], token),
                 )
                 await until(
-                    lambda: set(CALLS) - {name for name, _ in replies},
-                    "no call is left without a reply",
-                    holds=lambda unanswered: not unanswered,
+                    lambda: {name for name in CALLS if not replies[name, HTTPStatus.OK]} - REFUSED,
+                    "every method has been served",
+                    TIMEOUT_SECONDS + SECONDS,
+                    holds=lambda starved: not starved,
+                    poll_seconds=1,
                 )
                 print("replies by status:", Counter(status for _, status in replies.elements()))
-                served = {name for name, status in replies if status == HTTPStatus.OK}
-                assert not set(CALLS) - REFUSED - served, replies
                 assert raft_term(cluster) == term
                 assert count_events(cluster, DISARMED) == disarmed
                 assert sum(vm.armed for vm in (await client.ha_status()).vms) == VMS
 
                 await cluster.kill(victim)
                 await until(
-                    lambda: running_vms_by_node(client),
-                    "all VMs run on the surviving nodes",
+                    client.nodes,
+                    "all VMs have failed over",
+                    holds=lambda reply: (
+                        victim not in {node.name for node in reply.nodes if node.vms}
+                    ),
+                    poll_seconds=2,
+                )
+            async with AsyncClient(cluster.endpoint(leader), timeout=CALL_SECONDS) as client:
+                await until(
+                    client.status,
+                    "all VMs run again",
                     TIMEOUT_SECONDS + VMS,
-                    holds=lambda counts: counts.total() == VMS and victim not in counts,
-                    poll_seconds=5,
+                    holds=lambda status: status.vms_running == VMS,
+                    poll_seconds=2,
                 )
             assert raft_term(cluster) == term
             assert not count_events(cluster, *FAILURE_EVENTS)

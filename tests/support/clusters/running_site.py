@@ -15,7 +15,6 @@ from blixard.client.aio import AsyncClient
 from blixard.model.ha import HaState
 from blixard.model.pool import PoolFencing
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.large_site import (
@@ -81,11 +80,6 @@ async def running_site(
                     poll_seconds=5,
                 )
             yield cluster
-
-
-async def running_vms_by_node(client: AsyncClient) -> Counter[str]:
-    """Count the running VMs of each node."""
-    return Counter(vm.node for vm in await client.list_vms() if vm.status.state is VmState.RUNNING)
 
 
 async def _create_resources(client: AsyncClient, template: ClusterState, root: Path) -> None:

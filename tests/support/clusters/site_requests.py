@@ -32,6 +32,7 @@ _FIELDS: dict[str, dict[str, Any]] = {
     "WaitVm": {"name": VM, "conditions": ["running"]},
     "ListVmSnapshots": {"name": VM},
     "ListVmEvents": {"name": VM},
+    "ListAuditEvents": {"limit": 1000},
     "ListAllowedActions": {"name": VM},
     "ListRecoveryPoints": {"name": VM},
     "GetUsage": {"vm_name": VM},
