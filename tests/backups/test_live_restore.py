@@ -143,12 +143,18 @@ async def test_guest_waits_for_a_store_that_is_away(node: InProcessNode) -> None
     assert await read_export(node, "copy", 1, HEAD) == heads(node)[1]
 
 
-async def test_damaged_chunk_is_never_served_and_a_repair_continues(node: InProcessNode) -> None:
-    await back_up(node)
+def damage_volume_chunk(node: InProcessNode) -> tuple[Path, bytes]:
+    """Return the damaged pack and its previous content."""
     chunk = seeded_bytes("data", 2 * BLOCK)[100:132]
     (pack,) = (path for path in store_files(store_path(node), "") if chunk in path.read_bytes())
     intact = pack.read_bytes()
     pack.write_bytes(intact.replace(chunk, bytes(32)))
+    return pack, intact
+
+
+async def test_damaged_chunk_is_never_served_and_a_repair_continues(node: InProcessNode) -> None:
+    await back_up(node)
+    pack, intact = damage_volume_chunk(node)
     await restore(node, live=True, new_name="copy")
     assert await read_export(node, "copy", 1, HEAD) is None
     assert await read_export(node, "copy", 0, HEAD) == heads(node)[0]
@@ -157,6 +163,17 @@ async def test_damaged_chunk_is_never_served_and_a_repair_continues(node: InProc
     pack.write_bytes(intact)
     await finish(node, "copy")
     assert disks(node, "copy") == disks(node)
+
+
+async def test_damage_that_only_the_guest_has_read_marks_the_backup(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(live_source, "head_start_seconds", Mock(return_value=3600))
+    await back_up(node)
+    damage_volume_chunk(node)
+    await restore(node, live=True, new_name="copy")
+    assert await read_export(node, "copy", 1, HEAD) is None
+    assert (await list_backups(node)).backups[0].verdict is PointVerdict.DAMAGED
 
 
 async def test_no_cluster_deletes_the_backup(node: InProcessNode, other: InProcessNode) -> None:

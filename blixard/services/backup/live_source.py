@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -31,7 +31,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.live_copy.source import CopyJob
 from blixard.services.backup.restore_files import write_runs
-from blixard.services.backup.selection import recording_damage
+from blixard.services.backup.selection import record_damage, recording_damage
 from blixard.services.base.node_context import NodeContext
 
 HEAD_START_SECONDS_PER_GIB = 0.8
@@ -78,16 +78,26 @@ class BackupSource:
         self._opening, self._stack, self._is_closed = asyncio.Lock(), AsyncExitStack(), False
         self._done_bytes = self._disk_bytes = self._image_bytes = 0
         self._is_first_attempt = True
+        self._has_guest_read_damage = False
 
     async def read(self, disk: int, offset: int, length: int) -> bytes:
         guest = await self._guest_job()
+
+        def read_range(store: OpenStore) -> bytes:
+            try:
+                return guest.disks(store, self._body_in(store)).read(disk, offset, length)
+            except CorruptDataError:
+                # The copy may reach this chunk much later. Assess only once, because a failed read
+                # is repeated often and a read-only store keeps no mark.
+                if not self._has_guest_read_damage:
+                    self._has_guest_read_damage = True
+                    with suppress(OSError, BlixardError):
+                        record_damage(store, self._label)
+                raise
+
         try:
             with self._damage_errors():
-                return await guest.handle.run(
-                    lambda store: guest.disks(store, self._body_in(store)).read(
-                        disk, offset, length
-                    )
-                )
+                return await guest.handle.run(read_range)
         except BlixardError:
             guest.has_failed = True
             raise

@@ -183,17 +183,18 @@ def _selection_warnings(
         )
 
 
+def record_damage(store: OpenStore, label: BackupLabel) -> None:
+    """Mark a backup whose data turns out to be damaged, so that the next restore avoids it."""
+    if not marks.backup_damage(store.directory, label):
+        DamageAssessor(store.chunks).check(label)
+
+
 @asynccontextmanager
 async def recording_damage(handle: StoreHandle, label: BackupLabel) -> AsyncIterator[None]:
-    """Mark a backup whose data turns out to be damaged, so that the next restore avoids it."""
-
-    def assess(store: OpenStore) -> None:
-        if not marks.backup_damage(store.directory, label):
-            DamageAssessor(store.chunks).check(label)
-
+    """Call `record_damage` if the block reads damaged data."""
     try:
         yield
     except CorruptDataError:
         with suppress(BlixardError):  # The damage matters more than a failure to record it.
-            await handle.run(assess)
+            await handle.run(lambda store: record_damage(store, label))
         raise
