@@ -19,7 +19,13 @@ async def fetch_certificates(
 
     :raises BlixardError: UNAVAILABLE if the connection fails or times out.
     """
-    context = ssl.create_default_context()
+    # A separate task is not paced. uvloop raises RuntimeError if a TLS connection has already ended
+    # when the connecting task resumes, and a joining host closes the connection at once.
+    return await asyncio.get_running_loop().create_task(_fetch(host, port, timeout_seconds))
+
+
+async def _fetch(host: str, port: int, timeout_seconds: float) -> tuple[list[bytes], str]:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(_PROTOCOLS)

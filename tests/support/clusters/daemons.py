@@ -27,7 +27,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.faultable import FaultableCluster
 from tests.support.network.partitions import Partitions
-from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonFailed, DaemonProcess
 
 TIMEOUT_SECONDS = 180
 
@@ -172,7 +172,13 @@ class Cluster(FaultableCluster):
             prelude=self._prelude,
             program=self._program,
         )
-        await asyncio.to_thread(self.daemons[name].start)
+        try:
+            await asyncio.to_thread(self.daemons[name].start)
+        except DaemonFailed as failure:
+            # Only the member that has served a failed join logs its cause.
+            for other in sorted(self.daemons.keys() - {name}):
+                failure.add_note(f"--- log of {other} ---\n{self.daemons[other].log}")
+            raise
 
     async def _join_settings(self, first_member: str, name: str) -> dict[str, str]:
         """Create an enrolment token and return the settings with which `name` joins."""
