@@ -141,3 +141,8 @@ class Image(Value, frozen=True):
     source: SourceFile | None = None
     revision: int = 0
     is_iso: bool = False
+
+
+def restored_image_name(name: str) -> str:
+    """Return the name under which a restore stores a backup's copy of a catalogue image."""
+    return f"{name[:50]}-restored"

@@ -11,6 +11,8 @@ DEFAULT = "default"
 """The tenant of every resource that specifies no other."""
 SHARED = "shared"
 """The tenant whose images all tenants may use. It owns only images."""
+OWNERSHIP_LEVEL = 22
+"""Feature level from which ApplyVm has a selector."""
 
 
 def named(stored: str | UnsetType) -> str:

@@ -19,7 +19,7 @@ from blixard.scheduler.placement.filters import choose_node, no_node_error, node
 from blixard.scheduler.vm import clones
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
-from blixard.scheduler.vm.labels import with_edited_labels
+from blixard.scheduler.vm.labels import check_selector, with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action
@@ -47,6 +47,8 @@ def _plan(state: ClusterState, desired: DesiredVm) -> VmPlan:
     if not absent and desired.new_name not in {"", desired.spec.name}:
         return _plan_rename(state, desired)
     record = state.vm(desired.spec.name)
+    if record is not None:
+        check_selector(record, desired.selector)
     if absent:
         planned = vms.plan_delete(state, record, desired)
     elif record is None:

@@ -31,6 +31,8 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
 from blixard.model.vm_backup import ALL_LABELS, VmBackup
 
+_TENANT_HELP = "Owning tenant. Default: as in the backup. Another tenant's backup needs its ID."
+
 
 @command("vm backup create")
 async def create(
@@ -374,9 +376,7 @@ async def restore(
             autocompletion=pool_names,
         ),
     ] = "",
-    tenant: Annotated[
-        str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
-    ] = "",
+    tenant: Annotated[str, typer.Option(metavar="TENANT", help=_TENANT_HELP)] = "",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show the resulting VM. Change nothing.")
     ] = False,
@@ -510,9 +510,7 @@ async def restore_disk(
             autocompletion=pool_names,
         ),
     ] = "",
-    tenant: Annotated[
-        str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
-    ] = "",
+    tenant: Annotated[str, typer.Option(metavar="TENANT", help=_TENANT_HELP)] = "",
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check the request. Create nothing.")
     ] = False,

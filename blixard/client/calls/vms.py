@@ -104,6 +104,7 @@ class VmCalls(Calls):
         data_lost: bool = False,
         add_labels: Mapping[str, str] | None = None,
         remove_labels: Sequence[str] = (),
+        selector: Mapping[str, str] | None = None,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -116,6 +117,7 @@ class VmCalls(Calls):
         :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
+        :param selector: fail if the VM exists and has one of these labels with another value.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -134,6 +136,7 @@ class VmCalls(Calls):
             data_lost=data_lost,
             add_labels=dict(add_labels or {}),
             remove_labels=tuple(remove_labels),
+            selector=dict(selector or {}),
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)

@@ -62,6 +62,8 @@ class ApplyVmRequest(Value, frozen=True):
     `tenant` is the owner of a new VM; the request is rejected if the VM exists and belongs to
     another tenant. `new_tenant` transfers an existing VM and its volumes; it is not an error if
     that tenant already owns the VM.
+
+    The request is rejected if the VM exists and has a key of `selector` with another value.
     """
 
     spec: VmSpec = VmSpec()
@@ -80,6 +82,7 @@ class ApplyVmRequest(Value, frozen=True):
     data_lost: bool = False
     add_labels: dict[str, str] = field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
+    selector: dict[str, str] = field(default_factory=dict)
 
 
 class ApplyVmReply(Value, frozen=True):

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.validate import SPEC
 from blixard.model.vm_backup import relabelled
 from blixard.scheduler.vm.update import DesiredVm
@@ -23,6 +25,18 @@ def with_edited_labels(desired: DesiredVm, current: Mapping[str, str]) -> Desire
     SPEC["labels"].check(labels, "add_labels")
     spec = replace(desired.spec, labels=labels)
     return replace(desired, spec=spec, given=desired.given | {"labels"})
+
+
+def check_selector(vm: VmRecord, selector: Mapping[str, str]) -> None:
+    """Raise FAILED_PRECONDITION if a label shows that the VM belongs to another set of VMs."""
+    for key, value in selector.items():
+        if (current := vm.spec.labels.get(key, value)) != value:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {vm.name} belongs to the set {key}={current}: choose another name",
+                field="selector",
+                reason=Reason.NAME_IN_USE,
+            )
 
 
 def inherited_label_warnings(name: str, origin: str, labels: Mapping[str, str]) -> tuple[str, ...]:

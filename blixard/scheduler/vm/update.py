@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
+from blixard.model.image import restored_image_name
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import ANY_NODE, NodeVerdict
@@ -66,6 +67,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
       the cluster cannot provide its high availability yet.
     - `layout`: the machine layout of a new VM whose guest has run before.
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
+    - `selector`: labels for which an existing VM must not have other values.
     """
 
     spec: VmSpec
@@ -90,6 +92,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     layout: MachineLayout | None = None
     add_labels: dict[str, str] = msgspec.field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
+    selector: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -424,7 +427,7 @@ def _is_equivalent(record: VmRecord, name: str, value: object) -> bool:
         if sha256:
             return sha256 == record.image_sha256
         current, _, current_version = record.image.partition(":")
-        return wanted == current and version in {"", current_version}
+        return current in {wanted, restored_image_name(wanted)} and version in {"", current_version}
     if name in {"disk_mib", "hostname"}:
         return not value
     if name in {"cdrom", "drivers"}:

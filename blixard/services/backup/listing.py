@@ -45,8 +45,10 @@ async def list_vm_backups(
     state, warnings = ctx.node_ctx.state, selection.warnings()
     allowed = sorted(selection.allowed, key=_age)
     backups = await with_verdicts(ctx.node_ctx.backups, allowed, store=request.store, state=state)
+    vm = state.vm(request.name)
+    source = vm if vm and request.tenant in {"", vm.owner} else None
     candidates = choice.candidates_for_replacement(
-        backups if request.name else (), state.cluster_id, state.vm(request.name), None
+        backups if request.name else (), state.cluster_id, source, None
     )
     best = choice.best_backup(candidates)
     best_id = "" if best is None or choice.needs_explicit_id(best) else best.id

@@ -88,7 +88,12 @@ class RestoreService:
         if request.keep_volumes and (target is None or request.host_is_off):
             raise invalid("keep_volumes", "requires replace, and a VM on a reachable node")
         ctx, backup, warnings, explanation = await select_backup(
-            ctx, request.store, request.name, request.backup, overwrites=target
+            ctx,
+            request.store,
+            request.name,
+            request.backup,
+            overwrites=target,
+            tenant=request.tenant,
         )
         warnings += _label_warnings(ctx.node_ctx, request, backup, target)
         fence = await fence_for_restore(ctx, request)

@@ -10,6 +10,7 @@ from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
+from blixard.model.image import restored_image_name
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
@@ -26,7 +27,6 @@ from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.machine_layout import restored_layout, usable_layout
 from blixard.scheduler.vm.update import DesiredVm, given_fields
-from blixard.services.backup.access import check_may_act_for
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.replication.fencing import Fence
@@ -204,8 +204,6 @@ class RestorePlan:
 
     def _resolve_tenant(self) -> str:
         requested, old = self._request.tenant, self._original_vm
-        if requested:
-            check_may_act_for(self._ctx, requested)
         if old is None:
             validate.tenant(requested or self.backup.tenant)
             return requested or self.backup.tenant
@@ -216,7 +214,7 @@ class RestorePlan:
                 Code.FAILED_PRECONDITION,
                 f"VM {old.name} belongs to tenant {old.owner}, but backup {self.backup.id} "
                 f"belongs to {self.backup.tenant}: to restore it for {old.owner}, specify that "
-                "tenant",
+                "tenant and the backup's ID",
                 field="tenant",
             )
         if self._request.keep_identity and old.uuid != self.backup.uuid:
@@ -325,7 +323,8 @@ class RestorePlan:
         """Return the record for the backup's base image.
 
         An existing record with the same content is reused. A new record gets the image's original
-        name if that is free, and otherwise a name derived from the VM's name.
+        name if that is free, and otherwise a name derived from the VM's name. A name of the image
+        catalogue stays free, because all tenants need that name for the vendor's file.
         """
         original, node_ctx = self._body.image, self._ctx.node_ctx
         if original.sha256 == EMPTY_BASE.sha256:
@@ -350,11 +349,14 @@ class RestorePlan:
         if existing is not None:
             named = replace(record, name=existing.name, version=existing.version)
             return replace(named, metadata=existing.metadata, tenant=UNSET)
+        images = node_ctx.state_machine.state.images
+        if record.key in node_ctx.image_ports.catalog and record.key not in images:
+            record = replace(record, name=restored_image_name(record.name))
         for candidate in (
             record,
             replace(record, name=self._name, version=f"vm-{record.sha256[:12]}"),
         ):
-            if candidate.key not in node_ctx.state_machine.state.images:
+            if candidate.key not in images:
                 return candidate
         raise invalid(
             "new_name",

@@ -27,7 +27,6 @@ from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.operations import OperationRun
-from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.operations import (
     RestoreSteps,
     call_key,
@@ -78,7 +77,7 @@ class VolumeRestoreService:
         ctx.check_level(c.INTEGRITY_LEVEL)
         check_detach(ctx, detach=request.detach)
         ctx, backup, warnings, _ = await select_backup(
-            ctx, request.store, request.name, request.backup
+            ctx, request.store, request.name, request.backup, tenant=request.tenant
         )
         ctx = _with_volume_tenant(ctx, request, backup)
         assert isinstance(ctx.call.request, r.RestoreVmDiskRequest)
@@ -210,7 +209,6 @@ def _with_volume_tenant(
     """Return a context that sets a new volume's tenant: as requested, or as in the backup."""
     tenant = request.tenant or backup.tenant
     validate.tenant(tenant)
-    check_may_act_for(ctx, tenant)
     return replace(ctx, call=replace(ctx.call, request=replace(request, tenant=tenant)))
 
 

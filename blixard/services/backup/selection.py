@@ -10,7 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups import marks
-from blixard.backups.catalog import with_verdicts
+from blixard.backups.catalog import BackupListing, with_verdicts
 from blixard.backups.manifest import BackupLabel, Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.search import search_stores
@@ -24,6 +24,7 @@ from blixard.services.backup.access import (
     ambiguous_name_error,
     authorize_backups,
     backup_not_found_error,
+    check_may_act_for,
     resolve_backups,
     with_unreadable,
 )
@@ -52,17 +53,25 @@ async def select_backup(
     *,
     overwrites: VmRecord | None = None,
     newest: bool = False,
+    tenant: str = "",
 ) -> SelectedBackup:
     """Return the backup with the given ID, or else the best backup of the VM `name`.
 
     :param overwrites: the VM whose disks the restore replaces.
     :param newest: prefer the newest backup to the best backup.
+    :param tenant: the requested owner of the restored data. Only an ID selects a backup of
+        another tenant.
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
     """
     source, cluster_id = ctx.node_ctx.state.vm(name), ctx.node_ctx.state.cluster_id
+    if tenant:
+        check_may_act_for(ctx, tenant)
+        source = source if source and (backup_id or source.owner == tenant) else None
     if source is not None and not (store or backup_id or newest):
         store = await _store_with_best_backup(ctx, source)
     listing = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
+    if tenant and not backup_id:
+        listing = _backups_of_tenant(ctx, listing, name, tenant, overwrites)
     backups = await with_verdicts(
         ctx.node_ctx.backups, listing.backups, store=store, state=ctx.node_ctx.state
     )
@@ -100,10 +109,34 @@ async def select_backup(
             field="backup",
         )
     warnings = list(_selection_warnings(backup, backups, cluster_id, overwrites or source))
+    if (owner := overwrites.owner if overwrites else tenant) not in {"", backup.tenant}:
+        warnings.append(
+            f"backup {backup.id} belongs to tenant {backup.tenant}, and the restore gives its "
+            f"data to tenant {owner}"
+        )
     if is_bad or backup != candidates[-1]:
         warnings.append(explanation or f"backup {backup.id} {backup_point(backup).verdict.phrase}")
     as_stored = replace(backup, damage=UNSET, verdict=UNSET)
     return SelectedBackup(ctx, as_stored, tuple(warnings), explanation)
+
+
+def _backups_of_tenant(
+    ctx: CallContext, listing: BackupListing, name: str, tenant: str, overwrites: VmRecord | None
+) -> BackupListing:
+    """Keep the tenant's backups, and those that the overwritten VM has from before a transfer."""
+    uuid = "" if overwrites is None else overwrites.uuid
+    own = tuple(found for found in listing.backups if found.tenant == tenant or found.uuid == uuid)
+    if own or not listing.backups:
+        return listing._replace(backups=own)
+    other = listing.backups[-1]
+    authorize_backups(ctx, [other])
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"tenant {tenant} has no backup of {name} in store {other.store}. Backup {other.id} "
+        f"belongs to tenant {other.tenant}: to restore that tenant's data for {tenant}, give the "
+        "backup's ID",
+        field="backup",
+    )
 
 
 async def _store_with_best_backup(ctx: CallContext, vm: VmRecord) -> str:

@@ -34,6 +34,7 @@ from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
@@ -96,6 +97,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield "pool", c.POOL_RESTORES_LEVEL
     if isinstance(request, r.RestoreVmRequest) and request.live:
         yield "live", LIVE_COPY_LEVEL
+    if isinstance(request, r.ApplyVmRequest) and request.selector:
+        yield "selector", OWNERSHIP_LEVEL
     if WaitCondition.COPIED in getattr(request, "conditions", ()):
         yield "conditions", LIVE_COPY_LEVEL
     if isinstance(request, r.SetMemberRoleRequest) and request.dry_run:

@@ -132,6 +132,7 @@ RPCS = (
             **_NEW_OWNER,
             **_SPEC,
             **_LABEL_EDITS,
+            "selector": SPEC["labels"],
             "stop_timeout_seconds": seconds(STOP_SECONDS_MAX),
             "clone_of": optional(VM_NAME),
             "from_snapshot": optional(VM_NAME),

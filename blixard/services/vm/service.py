@@ -155,6 +155,7 @@ class VmService:
             new_tenant=request.new_tenant,
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
+            selector=request.selector,
             explain=request.dry_run,
         )
         if not request.data_lost:

@@ -274,3 +274,13 @@ def test_a_file_is_listed_and_restored_once(
     assert taken in output and (tmp_path / "copy").read_bytes() == HOSTS
     task("vm", name="web1", state="absent")
     task("image", name="with-files", version="1", state="absent")
+
+
+def test_a_tenant_does_not_get_the_backups_of_the_former_tenant(task: Task, backup: Task) -> None:
+    task("vm", name="web1", **SMALL)
+    backup(name="web1")
+    task("vm", name="web2", **SMALL)  # Keeps the image with its tenant.
+    task("vm", name="web1", new_tenant="blue")
+    files = task("backup_info", name="web1", tenant="blue", include=["files"], path="/", fails=True)
+    assert "tenant blue has no such backup" in files["msg"]
+    assert backup(name="web1", max_age="1h")["changed"]

@@ -43,6 +43,7 @@ def test_purge_stays_within_labels_and_tenant(task: Task) -> None:
     options = {**SET, "defaults": {"tenant": "default"}, "vms": vm_entries("adopted")}
     assert [item["name"] for item in task("vms", check=True, **options)["purged"]] == ["old"]
     assert "old" in names(task)
+    assert "joins this set" in task("vms", check=True, **options)["warnings"][0]
     adopted = task("vms", **options)["vms"][0]["vm"]
     assert adopted["spec"]["labels"] == {"own": "label", "set": "web"}
     assert names(task) == ["adopted", "db", "theirs"]
@@ -91,5 +92,24 @@ def test_purge_stays_within_the_tenants_of_the_listed_vms(task: Task) -> None:
         assert result["msg"].endswith("purged (b0)")
         assert "does not delete d1 (tenant default), r1 (tenant red)" in result["warnings"][-1]
     assert not task("vms", vms=vm_entries("b1"), **SET)["changed"]
-    assert task("vms", vms=[], **SET)["msg"] == "1 VM purged (d1)"
+    for vms in ([], [{"name": name, "state": "absent"} for name in ("b1", "r1")]):
+        assert "tenants blue, default, red" in task("vms", vms=vms, fails=True, **SET)["msg"]
+    named = {**SET, "defaults": {"tenant": "default"}}
+    assert task("vms", vms=[], **named)["msg"] == "1 VM purged (d1)"
     assert names(task) == ["b1", "r1"]
+
+
+@pytest.mark.parametrize("is_race", [False, True])
+def test_a_set_does_not_take_over_the_vm_of_another_set(
+    task: Task, monkeypatch: pytest.MonkeyPatch, is_race: bool
+) -> None:
+    theirs = task("vm", name="instance", labels={"set": "db"}, **SMALL)["vm"]
+    if is_race:  # The other set creates the VM after this task has looked for it.
+        module = "ansible_collections.blixard.core.plugins.module_utils._vms"
+        monkeypatch.setattr(f"{module}.find", lambda client, name: None)
+    entries: list[dict[str, Any]] = [{}, {"labels": {"a": "b"}}, {"state": "absent"}]
+    for entry in entries:
+        message = task("vms", fails=True, vms=[{"name": "instance", **entry}], **SET)["msg"]
+        assert "belongs to the set set=db" in message
+        assert ("--add-label set=web" in message) is not is_race
+    assert [vm["spec"] for vm in task("vm_info")["vms"]] == [theirs["spec"]]

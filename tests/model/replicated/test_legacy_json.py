@@ -64,7 +64,7 @@ JoinClusterRequest and RenewCertificateRequest have always had `certificate_requ
 """
 FIELDS_OF_LEVEL_21 = {
     r.UpdateVmRequest: {"data_lost", "add_labels", "remove_labels"},
-    r.ApplyVmRequest: {"data_lost", "add_labels", "remove_labels"},
+    r.ApplyVmRequest: {"data_lost", "add_labels", "remove_labels", "selector"},
     r.SetSecurityGroupRequest: {"add", "remove"},
     r.DeleteVmBackupsRequest: {"data_lost", "release"},
     r.DeleteOldDiskRequest: {"data_lost"},

@@ -47,7 +47,8 @@ async def test_a_restore_avoids_a_pool_that_is_down(node: InProcessNode, new_nam
 
 async def test_a_restore_avoids_the_pool_of_another_tenant(node: InProcessNode) -> None:
     await back_up_in_pool(node, tenant="default")
-    last = await backups.restore(node, new_name="copy", tenant="acme")
+    backup = (await backups.list_backups(node, "web1")).best_backup
+    last = await backups.restore(node, backup=backup, new_name="copy", tenant="acme")
     assert any("there is no pool fast" in text for text in last.warnings)
     await wait_in_pool(node, "", "copy")
 

@@ -110,7 +110,7 @@ def info(client: Client, params: dict) -> dict:
     if "stores" in params["include"]:
         result["stores"] = [store for store in _list_stores(client, params) if params["store"] in (None, store["name"])]
     if "files" in params["include"]:
-        request = _file_request(params, params["backup"] or "")
+        request = _file_request(params, _backup_to_browse(client, params))
         reply = client.call("VmService/BrowseVmBackup", request, IDLE_TIMEOUT_SECONDS)
         result.update({key: reply[key] for key in ("files", "partitions", "partition")})
         result["warnings"] = [*result.get("warnings", ()), *reply["warnings"]]
@@ -125,6 +125,18 @@ def info(client: Client, params: dict) -> dict:
     if "buckets" in params["include"]:
         result["buckets"] = _list_buckets(client, params)
     return dict(result, msg=", ".join(format_count(len(result[kind]), kind[:-1]) for kind in params["include"]))
+
+
+def _backup_to_browse(client: Client, params: dict) -> str:
+    """Return the ID of a backup of the task's tenant, or '' if the daemon may choose any backup."""
+    if not (params["tenant"] and params["name"]):
+        return params["backup"] or ""
+    request = dict(_store_fields(params), name=params["name"], tenant=params["tenant"])
+    listing = client.call("VmService/ListVmBackups", request)
+    ids = [backup["id"] for backup in listing["backups"] if (params["backup"] or backup["id"]) == backup["id"]]
+    if not ids:
+        raise ApiError("not_found", f"tenant {params['tenant']} has no such backup of {params['name']}", field="tenant")
+    return params["backup"] or _default_backup(listing) or ids[-1]
 
 
 def _list_buckets(client: Client, params: dict) -> list:
@@ -226,7 +238,7 @@ def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check
         good = [
             backup
             for backup in listing["backups"]
-            if backup["uuid"] == vm["uuid"]
+            if (backup["uuid"], backup["tenant"]) == (vm["uuid"], vm["tenant"])
             and listing.get("cluster_id", "") in ("", backup["cluster_id"])
             and backup["created_at_ms"] in (fresh or ())
             and not backup.get("damage")

@@ -313,6 +313,8 @@ def _request(params, check_mode):
     }
     if params["data_lost"]:
         request["data_lost"] = True
+    if params.get("selector"):  # set by blixard_vms
+        request["selector"] = params["selector"]
     if params["stop_timeout"] is not None:
         request["stop_timeout_seconds"] = params["stop_timeout"]
     if "labels" in mask and not params["purge_labels"]:

@@ -29,6 +29,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     selector = string_map("selector", params["selector"])
     _check(params, selector)
     wanted = [_merge_options(params, item, selector) for item in params["vms"]]
+    if params["purge"]:
+        _check_purge_scope(client, params, selector, wanted)
     results = _apply_all(client, params, wanted, selector, check_mode)
     purge_warnings: list[str] = []
     # A VM that failed may be the replacement for a VM that would be purged.
@@ -37,7 +39,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             unlisted, purge_warnings = _plan_purge(client, params, selector, results)
         except ApiError as error:
             raise error.with_partial(_summary(results, len(wanted), check_mode))
-        results += _apply_all(client, params, unlisted, {}, check_mode)
+        results += _apply_all(client, params, unlisted, selector, check_mode)
     result = _summary(results, len(wanted), check_mode)
     result["warnings"] += purge_warnings
     failed = [outcome for outcome in results if outcome["failed"]]
@@ -83,6 +85,16 @@ def _merge_options(params: dict, item: dict, selector: dict) -> dict:
             )
         options["labels"] = labels
     return options
+
+
+def _check_purge_scope(client: Client, params: dict, selector: dict, wanted: list[dict]) -> None:
+    """Refuse a purge whose tenant would be a guess. This must precede the deletion of listed VMs."""
+    if (params["defaults"] or {}).get("tenant") or any(vm["tenant"] or vm["state"] != "absent" for vm in wanted):
+        return
+    tenants = sorted({vm["tenant"] for vm in client.call("VmService/ListVms", {"labels": selector})["vms"]})
+    if len(tenants) > 1:
+        message = f"the selector matches VMs of the tenants {', '.join(tenants)}: set defaults.tenant to one of them"
+        raise ApiError("failed_precondition", message, field="purge")
 
 
 def _plan_purge(client: Client, params: dict, selector: dict, results: list[dict]) -> tuple[list[dict], list[str]]:
@@ -182,16 +194,43 @@ def _is_cluster_unavailable(client: Client, result: dict) -> bool:
 
 def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
     try:
-        if selector and options["labels"] is None and options["state"] != "absent":
-            return _apply_with_selector(client, options, selector, check_mode)
+        if selector:
+            return _apply_in_set(client, options, selector, check_mode)
         return ensure_vm(client, options, check_mode)
     except ApiError as error:
         return error.result()
 
 
-def _apply_with_selector(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
-    """Apply options that set no labels. An existing VM keeps its labels, and gains those of the selector."""
-    vm = find(client, options["name"])
+def _apply_in_set(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
+    """Apply the options, unless the VM belongs to another set."""
+    name = options["name"]
+    vm = find(client, name)
+    labels = selector if vm is None else vm["spec"]["labels"]
+    for key, value in selector.items():
+        if labels.get(key, value) != value:
+            message = (
+                f"VM {name} belongs to the set {key}={labels[key]}: choose another name, or move the VM to this set "
+                f"with 'blixard vm update {name} --add-label {key}={value}'"
+            )
+            raise ApiError("failed_precondition", message, field="selector", reason="name_in_use")
+    try:
+        # The daemon repeats the check, because another task may create the VM at the same time.
+        result = _apply_with_selector(client, dict(options, selector=selector), vm, selector, check_mode)
+    except ApiError as error:
+        if error.field != "selector" or error.reason == "name_in_use":
+            raise
+        # Clusters before 0.18.0 reject the field.
+        result = _apply_with_selector(client, options, vm, selector, check_mode)
+    if options["state"] != "absent" and not selector.items() <= labels.items():
+        warning = f"{name} already exists, and joins this set: a task with purge can delete the VM from now on"
+        result["warnings"] = [*result.get("warnings", ()), warning]
+    return result
+
+
+def _apply_with_selector(client: Client, options: dict, vm: dict | None, selector: dict, check_mode: bool) -> dict:
+    """If the options set no labels, an existing VM keeps its labels, and gains those of the selector."""
+    if options["labels"] is not None or options["state"] == "absent":
+        return ensure_vm(client, options, check_mode)
     if vm is None:
         return ensure_vm(client, dict(options, labels=selector), check_mode)
     if selector.items() <= vm["spec"]["labels"].items():

@@ -173,7 +173,9 @@ options:
     type: list
     elements: str
   tenant:
-    description: Tenant of a new VM or volume. The default is the tenant in the backup.
+    description:
+      - Tenant of a new VM or volume. The default is the tenant in the backup.
+      - Only this tenant's backups are considered, unless O(backup) gives an ID.
     type: str
   start:
     description: Start the restored VM.

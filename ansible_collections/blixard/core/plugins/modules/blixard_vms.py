@@ -28,16 +28,21 @@ options:
     elements: dict
     required: true
   selector:
-    description: Labels that identify the set. They are added to the labels of every listed VM.
+    description:
+      - Labels that identify the set. They are added to the labels of every listed VM.
+      - A listed VM that has one of these keys with another value belongs to another set, and fails
+        without a change. Any other existing VM joins the set with a warning.
     type: dict
   purge:
     description:
       - Delete the VMs that have all labels of O(selector) and are not in O(vms), with their root
-        disks. An empty O(vms) deletes the whole set.
+        disks. An empty O(vms) deletes all of the set's VMs in one tenant.
       - Purging happens last, and only if no listed VM has failed.
       - Purging is limited to O(defaults.tenant), or else to the tenants of the listed VMs. Without
         either, it is limited to the token's only tenant, or to V(default). A warning names the
         selected VMs of other tenants, which are not deleted.
+      - If the task names no tenant and keeps no VM, and O(selector) matches the VMs of several
+        tenants, the task fails before it deletes anything.
       - O(defaults.force) and O(defaults.stop_timeout) apply.
     type: bool
     default: false

@@ -1,0 +1,10 @@
+---
+bugfixes:
+  - >-
+    blixard_vms - a set no longer takes over a VM that has a key of ``selector`` with another value.
+  - >-
+    blixard_vms - ``purge`` with an empty list and no tenant fails if the selector matches the VMs of several tenants.
+    It used to delete the VMs of the tenant ``default``.
+  - >-
+    blixard_backup, blixard_backup_info - with ``tenant``, a restore or a list of files no longer chooses another
+    tenant's backup of the same name.

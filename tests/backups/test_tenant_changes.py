@@ -1,0 +1,43 @@
+"""Backups stay with their tenant when a VM's name is reused, or the VM is transferred."""
+
+from __future__ import annotations
+
+import pytest
+
+from blixard.model.image import CatalogEntry
+from blixard.model.vm import DesiredState, WaitCondition
+from tests.backups.test_disk_restore import restore_disk
+from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import back_up, expect_error, list_backups, restore, seeded_bytes
+
+
+async def test_a_reused_name_selects_the_backup_of_the_given_tenant(node: InProcessNode) -> None:
+    await node.apply("shop", image="tiny:1", tenant="red")
+    red = await back_up(node, "shop")
+    await node.apply("shop", state=DesiredState.ABSENT)
+    await node.wait("shop", WaitCondition.ABSENT)
+    await node.apply("shop", image="tiny:1", tenant="blue")
+    blue = await back_up(node, "shop")
+
+    assert (await list_backups(node, "shop", tenant="red")).best_backup == red.id
+    restored = await restore(node, "shop", new_name="copy", tenant="red")
+    assert restored.backup == red.id
+    assert "was taken of" not in str(restored.warnings)
+    assert (await restore_disk(node, "shop", tenant="red")).backup == red.id
+
+    refusal = await expect_error(restore(node, "shop", new_name="gift", tenant="green"))
+    assert "tenant green has no backup of shop" in refusal.message
+    gift = await restore(node, "shop", backup=blue.id, new_name="gift", tenant="green")
+    assert "tenant blue, and the restore gives its data to tenant green" in str(gift.warnings)
+
+
+async def test_a_restored_image_leaves_the_catalogue_name_free(
+    node: InProcessNode, other: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(other.runtime.node_ctx.image_ports.catalog, "debian:13", CatalogEntry())
+    await node.upload(seeded_bytes("debian", 1024), name="debian", version="13", tenant="shared")
+    await node.apply("shop", image="debian:13", tenant="red")
+    await back_up(node, "shop")
+    await restore(other, "shop")
+    assert list(other.state.images) == ["debian-restored:13"]
+    assert not (await other.apply("shop", image="debian:13")).changed
