@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import pytest
 
+from blixard.model import requests as r
+from blixard.model.cluster import Role
+from blixard.model.errors import Reason
 from blixard.model.image import CatalogEntry
-from blixard.model.vm import DesiredState, WaitCondition
+from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from tests.backups.test_disk_restore import restore_disk
 from tests.support.clusters.in_process_node import InProcessNode
-from tests.support.vm.backups import back_up, expect_error, list_backups, restore, seeded_bytes
+from tests.support.vm.backup_operations import client_of
+from tests.support.vm.backups import (
+    back_up,
+    disk,
+    expect_error,
+    list_backups,
+    restore,
+    seeded_bytes,
+)
 
 
 async def test_a_reused_name_selects_the_backup_of_the_given_tenant(node: InProcessNode) -> None:
@@ -41,3 +52,26 @@ async def test_a_restored_image_leaves_the_catalogue_name_free(
     await restore(other, "shop")
     assert list(other.state.images) == ["debian-restored:13"]
     assert not (await other.apply("shop", image="debian:13")).changed
+
+
+async def test_the_former_tenant_cannot_harm_a_transferred_vm(node: InProcessNode) -> None:
+    await node.apply("keeps-the-image", image="tiny")
+    spare, last = await back_up(node), await back_up(node)
+    transfer = r.UpdateVmRequest(spec=VmSpec(name="web1"), new_tenant="blue")
+    reply = await node.call("VmService/UpdateVm", transfer)
+    assert "the backups of VM web1 stay with tenant default" in str(reply.warnings)
+    assert reply.vm.status.backup.last is None
+    former, blue = (client_of(node, Role.OPERATOR, (tenant,)) for tenant in ("default", "blue"))
+
+    drill = await former.drill_vm_backup("web1", backup=spare.id, command=["false"])
+    assert (await former.wait_operation(drill.id)).drill is not None
+    assert "drill" not in str(await blue.problems())
+    assert f"operation/{drill.id}" in str(await former.problems())
+    assert (await former.delete_vm_backups([spare.id])).deleted == (spare.id,)
+
+    disk(node).unlink()
+    for data_lost in (False, True):
+        refusal = await expect_error(former.delete_vm_backups([last.id], data_lost=data_lost))
+        assert refusal.reason == Reason.BEST_RECOVERY_POINT
+        assert not any(word in refusal.message for word in ("web1", "blue", "root disk"))
+    assert (await client_of(node).delete_vm_backups([last.id], data_lost=True)).deleted

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -11,6 +12,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
+from blixard.state.backup.coverage import recent_backups
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.indexes.volumes import held_volumes
@@ -50,5 +52,19 @@ def describe_transfer(
             f"image {image.key} stays with tenant {image.owner}, whose other VMs need it: until "
             f"the image is shared, tenant {tenant} cannot see it and cannot clone VM {record.name}"
             for image in tenant_transfer.images_left_behind(state, vm, tenant)
-        ),
+        )
+        + tuple(_copies_left_behind(state, vm, tenant)),
+    )
+
+
+def _copies_left_behind(state: ClusterState, vm: VmRecord, tenant: str) -> Iterator[str]:
+    if recent_backups(state, vm):
+        yield (
+            f"the backups of VM {vm.name} stay with tenant {vm.owner}, and tenant {tenant} cannot "
+            f"restore them: take a new backup with 'blixard vm backup create {vm.name}'"
+        )
+    yield from sorted(
+        f"old disk {disk.id} of VM {vm.name} stays with tenant {disk.owner}"
+        for disk in state.old_disks.values()
+        if disk.vm == vm.uuid and disk.owner != tenant and not disk.deleting
     )

@@ -163,7 +163,7 @@ async def delete_vm_backups(
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     if listing.backups and not request.data_lost:
         await _check_not_pinned(ctx, store, listing.backups)
-        await check_backup_deletion(ctx.node_ctx, store, listing.backups)
+    await check_backup_deletion(ctx.node_ctx, store, listing.backups, data_lost=request.data_lost)
     released = await release_locked(
         ctx.node_ctx,
         backups,

@@ -91,6 +91,10 @@ class NodeContext:
         """The newest applied state."""
         return self.state_machine.state
 
+    def unscoped(self) -> NodeContext:
+        """Return a context with the complete state, for a check that protects other tenants."""
+        return NodeContext(**{part.name: getattr(self, part.name) for part in fields(NodeContext)})
+
     def hypervisor(self) -> Backend:
         """Return the hypervisor backend.
 

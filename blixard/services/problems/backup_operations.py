@@ -13,7 +13,7 @@ from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.scheduler.backup.restore_advice import copy_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.operations import FAILURE_SHOWN_MS
-from blixard.state.backup.drills import failure_remedy
+from blixard.state.backup.drills import failure_remedy, is_of_former_tenant
 from blixard.state.backup.operations import oldest_first
 
 _TITLES = {
@@ -67,5 +67,7 @@ def recent_failures(facts: Facts) -> Iterator[Problem]:
 def _has_other_entry(facts: Facts, operation: BackupOperationRecord) -> bool:
     if operation.kind is OperationKind.BACKUP_VM:
         return bool(operation.schedule)
+    if is_of_former_tenant(facts.state, operation):
+        return False
     is_overdue_drill = operation.schedule in facts.state.schedules
     return (operation.drill is not None or is_overdue_drill) and operation.vm in facts.state.vms

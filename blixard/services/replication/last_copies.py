@@ -51,7 +51,7 @@ async def _check_deletion(
     node_ctx: NodeContext, vm: VmRecord, is_deleted: Callable[[RecoveryPoint], bool]
 ) -> None:
     """Skip the check for a VM that has crashed or is being verified, if its disks seem intact."""
-    if not vm.deleting and await _may_lack_disks(node_ctx, vm):
+    if not vm.deleting and await _may_lack_disks(node_ctx.unscoped(), vm):
         await check_deletion(node_ctx, vm, is_deleted)
 
 

@@ -43,15 +43,25 @@ async def check_deletion(
 ) -> None:
     """Check that a deletion spares the VM's best reachable recovery point.
 
+    The check reads the complete state, because a VM's former tenant still owns earlier copies.
+
     :param known_points: points that count even if their store does not answer in time.
     :raises BlixardError: FAILED_PRECONDITION if the deletion needs `data_lost`.
     """
+    is_visible, node_ctx = current_vm(node_ctx.state, vm.uuid) is not None, node_ctx.unscoped()
     disks = await _checked_disks(node_ctx, vm)
     if disks.is_usable and not is_deleted(disks):
         return
     found = await find_points(node_ctx, vm)
     others = (point for point in found.points if point.kind is not PointKind.DISKS)
     if (point := endangered_point((disks, *others, *known_points), is_deleted)) is not None:
+        if not is_visible:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{describe_point(point)} is still needed by a VM that was transferred to another "
+                "tenant: try again later, or ask an administrator of the cluster",
+                reason=Reason.BEST_RECOVERY_POINT,
+            )
         cause = f", because {disks.message}" if disks.message else ""
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -64,13 +74,21 @@ async def check_deletion(
 
 
 async def check_backup_deletion(
-    node_ctx: NodeContext, store: str, backups: Sequence[VmBackup]
+    node_ctx: NodeContext, store: str, backups: Sequence[VmBackup], *, data_lost: bool
 ) -> None:
-    """Run `check_deletion` for each existing VM that has backups among `backups`."""
+    """Run `check_deletion` for each existing VM that has backups among `backups`.
+
+    :param data_lost: the caller's confirmation, which counts only for the caller's own VMs.
+    """
+    if data_lost:
+        state = node_ctx.state
+        backups = [b for b in backups if b.uuid in state.vms and not current_vm(state, b.uuid)]
+    if not backups:
+        return
     backups = await with_verdicts(node_ctx.backups, backups, store=store, state=node_ctx.state)
     deleted = {(store, backup.id) for backup in backups}
     for uuid in sorted({backup.uuid for backup in backups}):
-        if (vm := current_vm(node_ctx.state, uuid)) is not None and not vm.deleting:
+        if (vm := node_ctx.state.vms.get(uuid)) is not None and not vm.deleting:
             points = _backup_points(node_ctx, backups_of(node_ctx, vm, backups))
             await check_deletion(node_ctx, vm, lambda p: (p.store, p.id) in deleted, points)
 

@@ -11,6 +11,7 @@ from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.records import VmRecord
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
@@ -38,6 +39,17 @@ def failure_remedy(name: str, result: DrillResult, copy_name: str = "NAME") -> s
         f"examine a copy from 'blixard vm backup restore {name} {result.backup} --store "
         f"{result.store} --name {copy_name}'. Repair the VM, back it up, and repeat the drill"
     )
+
+
+def is_of_former_tenant(state: ClusterState, operation: BackupOperationRecord) -> bool:
+    """Return whether a manual drill tests a backup from before its VM's transfer.
+
+    The former tenant chooses the drill's command, so the result must not affect the VM.
+    """
+    if state.level < OWNERSHIP_LEVEL or operation.schedule:
+        return False
+    vm = state.vms.get(operation.vm)
+    return vm is not None and vm.owner != operation.tenant
 
 
 def with_result(state: ClusterState, vm: str, result: DrillResult) -> ClusterState:

@@ -90,7 +90,7 @@ def advance(state: ClusterState, command: c.Command, body: AdvanceBackupOperatio
         node=body.moved_to or old.node,
         handed_over=bool(body.moved_to),
     )
-    if body.drill is not None:
+    if body.drill is not None and not drills.is_of_former_tenant(state, old):
         state = drills.with_result(state, old.vm, body.drill)
         if not body.drill.passed:
             state = events.with_failed_drill(state, old, body.drill)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated.records import ImageRecord, VmRecord
-from blixard.model.tenant import SHARED, stored
+from blixard.model.tenant import OWNERSHIP_LEVEL, SHARED, stored
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.cluster import ClusterState
@@ -72,6 +72,8 @@ def transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterSta
         )
     for image in transferred_images(state, vm):
         images = images.insert(image.key, replace(image, tenant=owner))
+    if state.level >= OWNERSHIP_LEVEL and (vm.recent_backups or vm.uuid in state.runs):
+        vm = replace(vm, recent_backups=())  # The new tenant cannot restore those backups.
     return replace(state, volumes=volumes, images=images), replace(vm, tenant=owner)
 
 
