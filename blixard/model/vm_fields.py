@@ -508,8 +508,8 @@ FIELDS: tuple[Field, ...] = (
         name="autostart_order",
         type=FieldType.INTEGER,
         help=(
-            "Start order after hosts boot. VMs with a lower number start first, also on other "
-            "hosts, and VMs with the same number start together."
+            "Start order after a host boot or a failover. The VM waits for the VMs with a lower "
+            "number in its own tenant and in the default tenant."
         ),
         example="10",
         change=Change.LIVE,
@@ -524,8 +524,8 @@ FIELDS: tuple[Field, ...] = (
         name="autostart_delay_seconds",
         type=FieldType.INTEGER,
         help=(
-            "Delay after a host boot between the start of this VM and the start of VMs with a "
-            "higher autostart_order."
+            "Delay after a host boot or a failover between the start of this VM and the start of "
+            "VMs with a higher autostart_order."
         ),
         example="30",
         change=Change.LIVE,

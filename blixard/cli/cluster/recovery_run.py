@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby
 
+from blixard.cli.cluster.recovery_start_order import start_in_order
 from blixard.client import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointKind, RecoveryPoint, describe_point
@@ -83,7 +83,10 @@ class SiteRecovery:
             restores = {
                 name: tasks.create_task(self._attempt(step, name)) for name, step in steps.items()
             }
-            await self._start_in_order([vm for vm in vms if vm.uuid in to_start], restores)
+            await start_in_order(
+                [vm for vm in vms if vm.uuid in to_start],
+                lambda name: self._start(name, restores[name]),
+            )
             self._all_started.set()
         await self._wait_for_copies()
         return list(self._results.values())
@@ -100,13 +103,6 @@ class SiteRecovery:
     def _record(self, name: str, action: str) -> None:
         self._results[name].actions.append(action)
         self._report(f"{name}: {action}")
-
-    async def _start_in_order(self, vms: list[Vm], restores: dict[str, asyncio.Task[None]]) -> None:
-        delays = [0]
-        for _, group in groupby(vms, key=lambda vm: vm.spec.autostart_order):
-            await asyncio.sleep(max(delays))
-            names = [vm.spec.name for vm in group]
-            delays = await asyncio.gather(*(self._start(name, restores[name]) for name in names))
 
     async def _start(self, name: str, restore: Awaitable[None]) -> int:
         """Start a VM once it has its disks. Return the seconds by which it delays later VMs."""

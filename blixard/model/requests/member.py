@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import field
+
 from blixard.model.base import Value
 from blixard.model.cluster import Certificate, Enrolment, Member
 from blixard.model.replicated.members import MemberRole
@@ -197,12 +199,14 @@ class PowerProgress(Value, frozen=True):
     :param knows_starts: false until the node has decided which VMs start after its boot.
     :param starting_orders: of the VMs that have yet to start, or whose delay has not passed.
     :param stopping_orders: of the guests that still run, if the host is shutting down.
+    :param lowest_starting_orders: the lowest of `starting_orders` for each tenant.
     """
 
     knows_starts: bool = False
     starting_orders: tuple[int, ...] = ()
     is_shutting_down: bool = False
     stopping_orders: tuple[int, ...] = ()
+    lowest_starting_orders: dict[str, int] = field(default_factory=dict)
 
 
 class RenewLeaseRequest(Value, frozen=True):

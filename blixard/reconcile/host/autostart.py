@@ -16,6 +16,8 @@ from msgspec import UNSET
 
 from blixard.model.base import Value
 from blixard.model.replicated.records import VmRecord
+from blixard.model.start_order import awaited_tenants, has_turn, lowest_orders
+from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 from blixard.state.cluster import ClusterState
 
@@ -103,7 +105,7 @@ def without_vms(boot: BootRecord, uuids: Collection[str]) -> BootRecord:
 
 
 class NextStarts(NamedTuple):
-    """The VMs that may start now or, if there are none, the seconds until the next check."""
+    """The VMs that may start now, and the seconds until the next check for the other VMs."""
 
     vms: tuple[VmRecord, ...] = ()
     wait_seconds: float | None = None
@@ -112,7 +114,7 @@ class NextStarts(NamedTuple):
 def plan_next_starts(
     boot: BootRecord, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
 ) -> NextStarts:
-    """Return the VMs to start next: the waiting VMs with the lowest autostart order.
+    """Return the VMs to start next: each tenant's waiting VMs with the lowest autostart order.
 
     Those VMs are returned only after the earlier VMs are running and their delays have passed.
 
@@ -122,42 +124,52 @@ def plan_next_starts(
     """
     all_vms = tuple(vms)
     waiting = [vm for vm in all_vms if vm.uuid in boot.due and has_new_power_request(boot, vm)]
-    if not waiting:
-        return NextStarts()
-    order = min(vm.spec.autostart_order for vm in waiting)
-    earlier_vms = (
-        vm for vm in all_vms if vm.uuid not in boot.due and vm.spec.autostart_order < order
+    orders = lowest_orders((vm.owner, vm.spec.autostart_order) for vm in waiting)
+    started: dict[str, list[VmRecord]] = {}
+    for vm in all_vms:
+        if vm.uuid not in boot.due:
+            started.setdefault(vm.owner, []).append(vm)
+    waits = {}
+    for tenant, order in orders.items():
+        awaited = (vm for other in awaited_tenants(tenant) for vm in started.get(other, ()))
+        earlier = (vm for vm in awaited if vm.spec.autostart_order < order)
+        waits[tenant] = max((_remaining_delay(vm, since, now) for vm in earlier), default=0.0)
+    first = (vm for vm in waiting if has_turn(vm.owner, vm.spec.autostart_order, orders))
+    return NextStarts(
+        tuple(vm for vm in first if waits[vm.owner] <= 0),
+        min((wait for wait in waits.values() if wait > 0), default=None),
     )
-    wait = max((_remaining_delay(vm, since, now) for vm in earlier_vms), default=0.0)
-    if wait > 0:
-        return NextStarts(wait_seconds=wait)
-    return NextStarts(tuple(vm for vm in waiting if vm.spec.autostart_order == order))
 
 
 def starting_orders(
     boot: BootRecord, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
-) -> dict[int, float]:
-    """Return the orders that still delay later VMs, each with the seconds that are left.
+) -> dict[tuple[str, int], float]:
+    """Return the tenants and orders that still delay later VMs, with the seconds that are left.
 
     The time is infinite while a VM waits for its own turn. See `plan_next_starts`.
     """
-    orders: dict[int, float] = {}
+    orders: dict[tuple[str, int], float] = {}
     for vm in vms:
         if vm.uuid in boot.due:
             seconds = math.inf if has_new_power_request(boot, vm) else 0.0
         else:
             seconds = _remaining_delay(vm, since, now)
-        if seconds > orders.get(vm.spec.autostart_order, 0.0):
-            orders[vm.spec.autostart_order] = seconds
+        if seconds > orders.get((vm.owner, vm.spec.autostart_order), 0.0):
+            orders[vm.owner, vm.spec.autostart_order] = seconds
     return orders
 
 
-def earlier_remote_vms(state: ClusterState, node: str, order: int) -> list[VmRecord]:
-    """Return the VMs with a lower order that other nodes start after a boot, or have started."""
+def earlier_remote_vms(state: ClusterState, node: str, turns: Mapping[str, int]) -> list[VmRecord]:
+    """Return the VMs with a lower order that other nodes start after a boot, or have started.
+
+    :param turns: the order that each tenant starts next on `node`.
+    """
+    limits = {**turns, DEFAULT: max(turns.values())}
     return [
         vm
         for vm in state.vms.values()
-        if vm.spec.autostart_order < order and vm.node != node and vm.node not in state.cordons
+        if vm.spec.autostart_order < limits.get(vm.owner, 0)
+        if vm.node != node and vm.node not in state.cordons
         if _should_autostart(vm, {})
     ]
 

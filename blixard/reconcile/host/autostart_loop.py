@@ -78,7 +78,7 @@ class AutostartLoop:
         self._boot_id = boot_id
         self._record_path = record_path
         self._cluster_order = cluster_order
-        self._starting_orders: dict[int, float] = {}
+        self._starting_orders: dict[tuple[str, int], float] = {}
         self._start_reconciling = start_reconciling
         self._wake_vm = wake_vm
         self._on_failure = on_failure
@@ -172,8 +172,10 @@ class AutostartLoop:
         cluster.publish(self._starting_orders)
         ready = plan_next_starts(boot, (*vms, *cluster.failed_over_vms()), self._first_seen, now)
         if ready.vms:
-            must_wait = await cluster.must_wait(ready.vms[0].spec.autostart_order)
-            return NextStarts(wait_seconds=POLL_SECONDS) if must_wait else ready
+            turns = {vm.owner: vm.spec.autostart_order for vm in ready.vms}
+            waiting = await cluster.waiting_tenants(turns)
+            released = tuple(vm for vm in ready.vms if vm.owner not in waiting)
+            return NextStarts(released, POLL_SECONDS)
         wait = min([ready.wait_seconds or math.inf, *self._starting_orders.values()])
         return NextStarts(wait_seconds=None if wait == math.inf else wait)
 

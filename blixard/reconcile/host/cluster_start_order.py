@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 import structlog
 
 from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.replicated.records import VmRecord
+from blixard.model.requests import PowerProgress
+from blixard.model.start_order import has_turn, lowest_orders
+from blixard.model.tenant import DEFAULT
 from blixard.reconcile.host.autostart import earlier_remote_vms
 from blixard.reconcile.host.power_progress import POLL_SECONDS, ProgressExchange
 from blixard.reconcile.ports import ReconcilePorts
@@ -38,8 +41,8 @@ class ClusterStartOrder:
         self._awaited_nodes: list[str] = []
         self._first_nodes: dict[str, str] = {}
 
-    def publish(self, orders: Collection[int]) -> None:
-        """Let other nodes wait for this node's VMs with these orders."""
+    def publish(self, orders: Collection[tuple[str, int]]) -> None:
+        """Let other nodes wait for this node's VMs with these tenants and orders."""
         self._exchange.set_starting(orders)
 
     def failed_over_vms(self) -> list[VmRecord]:
@@ -51,29 +54,44 @@ class ClusterStartOrder:
             if uuid in vms and vms[uuid].node != node
         ]
 
-    async def must_wait(self, order: int) -> bool:
-        """Return whether the VMs with this order must wait. Ask again after `POLL_SECONDS`."""
+    async def waiting_tenants(self, turns: Mapping[str, int]) -> set[str]:
+        """Return the tenants whose next VMs must wait. Ask again after `POLL_SECONDS`.
+
+        :param turns: the order that each tenant starts next.
+        """
         state, clock = self._ports.state(), asyncio.get_running_loop().time
-        if not order or state.level < POWER_CYCLE_LEVEL:
-            return False
+        turns = {tenant: order for tenant, order in turns.items() if order}
+        if not turns or state.level < POWER_CYCLE_LEVEL:
+            return set()
         if clock() < self._ask_again_at:
-            return True
+            return set(turns)
         self._give_up_at = min(self._give_up_at, clock() + self._wait_seconds)
-        earlier = earlier_remote_vms(state, self._ports.node, order)
-        nodes = sorted({vm.node for vm in earlier})
-        answers = await self._exchange.ask(nodes)
-
-        def is_awaited(node: str) -> bool:
+        earlier = earlier_remote_vms(state, self._ports.node, turns)
+        expected: dict[str, list[tuple[str, int]]] = {}
+        for vm in earlier:
+            expected.setdefault(vm.node, []).append((vm.owner, vm.spec.autostart_order))
+        answers = await self._exchange.ask(sorted(expected))
+        waiting, awaited = set[str](), []
+        for node, places in sorted(expected.items()):
             if (progress := answers.get(node)) is None or not progress.knows_starts:
-                return clock() < self._give_up_at
-            return any(starting < order for starting in progress.starting_orders)
-
-        awaited = list(filter(is_awaited, nodes))
+                orders = lowest_orders(places if clock() < self._give_up_at else ())
+            else:
+                orders = _unfinished_orders(progress)
+            if late := {name for name, order in turns.items() if not has_turn(name, order, orders)}:
+                waiting |= late
+                awaited.append(node)
         if awaited and awaited != self._awaited_nodes:
-            _log.info("waiting for earlier VMs on other nodes", order=order, nodes=awaited)
+            _log.info("waiting for earlier VMs on other nodes", orders=turns, nodes=awaited)
         self._awaited_nodes = awaited
         for vm in earlier:
             if vm.node in awaited:
                 self._first_nodes.setdefault(vm.uuid, vm.node)
         self._ask_again_at = clock() + POLL_SECONDS if awaited else -math.inf
-        return bool(awaited)
+        return waiting
+
+
+def _unfinished_orders(progress: PowerProgress) -> dict[str, int]:
+    """Return each tenant's lowest order. Version 0.17.0 names no tenants, so all tenants wait."""
+    return progress.lowest_starting_orders or lowest_orders(
+        (DEFAULT, order) for order in progress.starting_orders
+    )

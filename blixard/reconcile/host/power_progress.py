@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.model.requests import GetPowerProgressRequest, PowerProgress
+from blixard.model.start_order import lowest_orders
 
 POLL_SECONDS = 1.0
 """How often a waiting node asks the other nodes."""
@@ -28,9 +29,14 @@ class ProgressExchange:
         self._call_peer = call_peer
         self.own = PowerProgress()
 
-    def set_starting(self, orders: Collection[int]) -> None:
-        """Publish the orders of the VMs that later VMs must wait for."""
-        self.own = replace(self.own, knows_starts=True, starting_orders=tuple(sorted(orders)))
+    def set_starting(self, places: Collection[tuple[str, int]]) -> None:
+        """Publish the tenants and orders of the VMs that later VMs must wait for."""
+        self.own = replace(
+            self.own,
+            knows_starts=True,
+            starting_orders=tuple(sorted({order for _, order in places})),
+            lowest_starting_orders=lowest_orders(places),
+        )
 
     def set_stopping(self, orders: Collection[int]) -> None:
         """Publish that the host is shutting down, and the orders of the remaining guests."""

@@ -18,6 +18,7 @@ from blixard.model.replicated.commands import ResolveOperation
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
+from blixard.model.start_order import has_turn, lowest_orders
 from blixard.model.vm import Power, VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
@@ -203,12 +204,14 @@ def plan_failovers(
         if watch.silence_ms(lease.node, lease.renewal) < data_loss_wait_ms(lease, watch, timings):
             assignments = [found for found in assignments if not found.may_lose_data]
         if possible := [assignment for assignment in assignments if assignment.target]:
-            orders = [found.vm.spec.autostart_order for found in possible if found.starts]
-            turn = min([*orders, *_starting_orders(state, lease.node, age_ms, timings)], default=0)
+            unfinished = [found.vm for found in possible if found.starts]
+            unfinished += starting_vms(state, lease.node, age_ms, timings)
+            orders = lowest_orders((vm.owner, vm.spec.autostart_order) for vm in unfinished)
             commands += [
                 _command(assignment, lease.renewal)
                 for assignment in possible
-                if not assignment.starts or assignment.vm.spec.autostart_order == turn
+                if not assignment.starts
+                or has_turn(assignment.vm.owner, assignment.vm.spec.autostart_order, orders)
             ]
         commands += [_command(found, lease.renewal) for found in _deletions(state, lease.node)]
     return commands
@@ -226,13 +229,13 @@ def _deletions(state: ClusterState, node: str) -> list[Assignment]:
     return [assignment for assignment in assignments if assignment.target]
 
 
-def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:
-    """Return the `autostart_order` of each VM that has just failed over from `node`.
+def starting_vms(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[VmRecord]:
+    """Return the VMs that have just failed over from `node`.
 
     A VM is included during its `autostart_delay_seconds`, and also until its start finishes or
-    times out. VMs with a higher order do not fail over meanwhile.
+    times out. The VMs after it in the start order do not fail over meanwhile.
     """
-    orders = []
+    vms = []
     for old_disk in state.old_disks.values():
         vm = state.vms.get(old_disk.vm) if old_disk.node == node else None
         if vm is None or not vm.failover_ages_ms or vm.power is Power.STOPPED:
@@ -242,8 +245,8 @@ def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTim
         if waited_ms < vm.spec.autostart_delay_seconds * 1000 or (
             is_starting and waited_ms < timings.start_timeout_ms
         ):
-            orders.append(vm.spec.autostart_order)
-    return orders
+            vms.append(vm)
+    return vms
 
 
 def _command(assignment: Assignment, renewal: int) -> RecoverVm | ResolveOperation:

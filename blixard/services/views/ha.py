@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import threading
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
 from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.durations import roughly
@@ -14,6 +18,7 @@ from blixard.scheduler.ha.failover_time import expected_failover_time, remaining
 from blixard.scheduler.ha.forecast import TIMINGS, forecast_host, forecast_vm
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
+from blixard.scheduler.ha.start_delays import StartDelay, start_delays
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action, Activity
@@ -23,6 +28,8 @@ from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm import crashes, detached_volumes
+
+T = TypeVar("T")
 
 
 def cluster_blocker(state: ClusterState) -> str:
@@ -111,23 +118,28 @@ def _node_blocker(state: ClusterState, node: str) -> str:
     return requirements.fencing_blocker(state, node) or host_loss_blocker(state, node)
 
 
-class _NodeBlockers:
-    """Caches `_node_blocker` for the latest state, because listing VMs repeats it for each VM."""
+class _NodeCache(threading.local, Generic[T]):
+    """Caches a node's result for the latest state, because listing VMs repeats it for each VM.
 
-    def __init__(self) -> None:
-        self._cached: tuple[object, dict[str, str]] = (None, {})
+    Each thread has its own cache, because concurrent lists and watches use different states.
+    """
 
-    def __call__(self, state: ClusterState, node: str) -> str:
+    def __init__(self, compute: Callable[[ClusterState, str], T]) -> None:
+        self._compute = compute
+        self._cached: tuple[object, dict[str, T]] = (None, {})
+
+    def __call__(self, state: ClusterState, node: str) -> T:
         known, by_node = self._cached
         if known is not state:
             by_node = {}
             self._cached = state, by_node
         if node not in by_node:
-            by_node[node] = _node_blocker(state, node)
+            by_node[node] = self._compute(state, node)
         return by_node[node]
 
 
-_node_blockers = _NodeBlockers()
+_node_blockers = _NodeCache(_node_blocker)
+_start_delays = _NodeCache(start_delays)
 
 
 def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now_ms: int) -> VmHa:
@@ -138,8 +150,12 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
         or assignment.reason
     )
     has_failed = _has_failed(state, vm.node)
+    delay = StartDelay()
+    if vm.spec.autostart_order and assignment.starts and not problem:
+        delay = _start_delays(state, vm.node).get(vm.uuid, delay)
     handover, wait_seconds = vm.current_handover, 0
     if not has_failed and (fault := handover.reason if handover else faults.vm_fault(state, vm)):
+        delay = StartDelay()  # A handover ignores the start order.
         assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=TIMINGS)
         ha_state, message, problem = HaState.FAILING_OVER, fault, assignment.reason
         if problem and handover is None:
@@ -159,8 +175,10 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
         )
     else:
         wait_seconds = remaining_wait_seconds(state, vm, assignment.target, now_ms)
-        ha_state, message = HaState.FAILING_OVER, _progress_message(state, vm.node, wait_seconds)
+        ha_state = HaState.FAILING_OVER
+        message = _progress_message(state, vm.node, wait_seconds, delay)
     expected = expected_failover_time(state, vm, "" if problem else assignment.target)
+    delay_reasons = (expected.delay_reason, _order_message(delay) if delay.seconds else "")
     return VmHa(
         name=vm.name,
         node=vm.node,
@@ -171,8 +189,8 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
         loss_seconds=0 if problem else assignment.loss_ms // 1000,
         max_loss_seconds=vm.spec.allowed_loss_seconds,
         message="; ".join(filter(None, (message, detached_volumes.describe(state, vm)))),
-        failover_seconds=expected.seconds,
-        delay_reason=expected.delay_reason,
+        failover_seconds=expected.seconds + delay.seconds,
+        delay_reason="; ".join(filter(None, delay_reasons)),
         wait_seconds=wait_seconds,
     )
 
@@ -188,10 +206,15 @@ def _state_on_working_host(state: ClusterState, vm: VmRecord, problem: str) -> t
     return HaState.UNPROTECTED if problem else HaState.PROTECTED, problem
 
 
-def _progress_message(state: ClusterState, node: str, wait_seconds: int) -> str:
+def _order_message(delay: StartDelay) -> str:
+    duration = f" {roughly(delay.seconds)}" if delay.seconds else ""
+    return f"the VM waits{duration} for {delay.cause or 'its turn'} in the start order"
+
+
+def _progress_message(state: ClusterState, node: str, wait_seconds: int, delay: StartDelay) -> str:
     lease = state.leases[node]
     if lease.state is LeaseState.EXPIRED and not wait_seconds:
-        return "the VM waits for its turn in the start order"
+        return _order_message(delay)
     if not is_awaited(state, lease):
         cause = f"node {node} is not fenced yet"
     elif lease.outage:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
+from rpds import HashTrieMap
 
+from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.requests import PowerProgress
+from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import Autostart, Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.host.autostart import (
     START_TIMEOUT_SECONDS,
@@ -18,6 +23,10 @@ from blixard.reconcile.host.autostart import (
     prune_finished,
     without_vms,
 )
+from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
+from blixard.reconcile.host.power_progress import ProgressExchange
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.cluster import ClusterState
 
 SPEC = {"autostart", "autostart_order", "autostart_delay_seconds"}
 
@@ -146,3 +155,36 @@ def test_migrating_vm_does_not_block_later_vms() -> None:
     migrating, app = vm("db", moving="op-1"), start_requested("app", autostart_order=2)
     assert plan_next_starts(boot, (migrating, app), {}, 0.0).vms == (app,)
     assert plan_next_starts(without_vms(boot, {"app"}), (migrating, app), {}, 0.0) == NextStarts()
+
+
+WHO_WAITS = [("red", {"red"}), ("default", {"red", "blue"})]
+
+
+@pytest.mark.parametrize(("tenant", "waiting"), WHO_WAITS)
+def test_which_tenants_wait_for_a_local_vm(tenant: str, waiting: set[str]) -> None:
+    boot = BootRecord(id="2", due={"red": 0, "blue": 0})
+    apps = [start_requested(name, tenant=name, autostart_order=1) for name in boot.due]
+    db = vm("db", tenant=stored_tenant(tenant), autostart_delay_seconds=30)
+    ready = tuple(app for app in apps if app.name not in waiting)
+    assert plan_next_starts(boot, (db, *apps), {}, 0.0) == NextStarts(ready, 30)
+
+
+@pytest.mark.parametrize("peer", ["answers", "is booting", "is older"])
+@pytest.mark.parametrize(("tenant", "waiting"), WHO_WAITS)
+async def test_which_tenants_wait_for_a_remote_vm(
+    tenant: str, waiting: set[str], peer: str
+) -> None:
+    async def call_peer(*_: object) -> PowerProgress:
+        return exchange.own
+
+    exchange = ProgressExchange(call_peer)
+    if peer == "answers":
+        exchange.set_starting([(tenant, 0), ("blue", 1)])
+    elif peer == "is older":
+        exchange.own = PowerProgress(knows_starts=True, starting_orders=(0,))
+        waiting = {"red", "blue"}
+    vms = HashTrieMap({"db": vm("db", tenant=stored_tenant(tenant))})
+    state = ClusterState(level=POWER_CYCLE_LEVEL, vms=vms)
+    ports = cast("ReconcilePorts", SimpleNamespace(node="n2", state=lambda: state))
+    order = ClusterStartOrder(ports, exchange, wait_seconds=3600)
+    assert await order.waiting_tenants({"red": 1, "blue": 1}) == waiting

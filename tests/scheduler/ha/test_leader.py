@@ -13,6 +13,7 @@ from blixard.model.replicated import ha
 from blixard.model.vm import Power, VmState
 from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries
 from blixard.services.views.ha import vm_ha
+from blixard.state.scope import Scope
 from tests.support.clusters.ha_model import HaCluster
 
 
@@ -135,6 +136,27 @@ def test_vms_of_one_order_start_together_and_later_vms_wait(cluster: HaCluster) 
     cluster.report("db", VmState.RUNNING)
     assert cluster.seconds_until_failover("app") == 5
     assert cluster.seconds_until_failover("last") == 60, "app never reports that it runs"
+
+
+def test_a_start_delay_holds_only_its_own_tenant_and_is_planned() -> None:
+    cluster = HaCluster()
+    cluster.add_vm("dns", autostart_delay_seconds=5)
+    cluster.add_vm("red1", tenant="red", autostart_delay_seconds=3600)
+    cluster.add_vm("red2", tenant="red", autostart_order=1)
+    cluster.add_vm("blue", tenant="blue", autostart_order=2)
+    cluster.run(20)
+    first, red, blue = (status(cluster, name).failover_seconds for name in ("dns", "red2", "blue"))
+    assert (red - first, blue - first) == (3600, 5)
+    own_view = vm_ha(cluster.vm("blue"), Scope(["blue"]).view(cluster.state), cluster.now_ms)
+    assert own_view is not None and "for a VM of tenant default" in own_view.delay_reason
+
+    cluster.fail("n1")
+    cluster.seconds_until_failover("dns")
+    cluster.report("dns", VmState.RUNNING)
+    assert cluster.seconds_until_failover("blue") == 5
+    assert cluster.seconds_until_failover("red2", limit=70) is None
+    assert "for VM red1 in the start order" in status(cluster, "red2").message
+    assert 3500 < status(cluster, "red2").failover_seconds - first < 3550
 
 
 def test_affinity_group_fails_over_together(cluster: HaCluster) -> None:

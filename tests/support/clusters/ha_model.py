@@ -20,6 +20,7 @@ from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.pools import ReportPool
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.standby import Protect, ReportStandbys, StandbyRecord
+from blixard.model.tenant import stored
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.scheduler.ha.expiry import plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
@@ -128,6 +129,7 @@ class HaCluster:
         }
         record = VmRecord(
             name=name,
+            tenant=stored(spec.pop("tenant", "")),
             uuid=name,
             spec=VmSpec(name=name, image="tiny:1", vcpus=1, **(defaults | spec)),
             node=node,

@@ -721,13 +721,14 @@ options:
           - never
       autostart_order: &id067
         description:
-          - Start order after hosts boot. VMs with a lower number start first, also on other hosts, and
-            VMs with the same number start together.
+          - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
+            in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
       autostart_delay: &id068
         description:
-          - Delay after a host boot between the start of this VM and the start of VMs with a higher O(vms[].autostart_order).
+          - Delay after a host boot or a failover between the start of this VM and the start of VMs with
+            a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
         type: int
   defaults:

@@ -416,14 +416,15 @@ options:
     version_added: 0.7.0
   autostart_order:
     description:
-      - Start order after hosts boot. VMs with a lower number start first, also on other hosts, and VMs
-        with the same number start together.
+      - Start order after a host boot or a failover. The VM waits for the VMs with a lower number in its
+        own tenant and in the default tenant.
       - The default for a new VM is V(0).
     type: int
     version_added: 0.7.0
   autostart_delay:
     description:
-      - Delay after a host boot between the start of this VM and the start of VMs with a higher O(autostart_order).
+      - Delay after a host boot or a failover between the start of this VM and the start of VMs with a
+        higher O(autostart_order).
       - In seconds. The default for a new VM is V(0).
     type: int
     version_added: 0.7.0
