@@ -257,10 +257,11 @@ class NodeRuntime:
             on_failure=on_failure,
         )
         self._findings_loop = FindingsLoop(self.node_ctx.backup_ports, on_failure)
-        self._offsite_loop = OffsiteLoop(self.node_ctx.backup_ports, on_failure)
+        policies = SchedulePolicies(self.node_ctx, self.pipeline.authorizer)
+        self._offsite_loop = OffsiteLoop(self.node_ctx.backup_ports, policies, on_failure)
         self._schedule_loop = ScheduleLoop(
             self.node_ctx.backup_ports,
-            SchedulePolicies(self.node_ctx, self.pipeline.authorizer),
+            policies,
             at_once=settings.backup.scheduled_at_once,
             on_failure=on_failure,
         )

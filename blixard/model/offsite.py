@@ -13,6 +13,8 @@ OFFSITE_LEVEL = 20
 """Feature level from which the state stores off-site copies."""
 OFFSITE_OPERATIONS_LEVEL = 21
 """Feature level from which each run is an operation, and a result can cover two runs."""
+OFFSITE_AUTHOR_LEVEL = 22
+"""Feature level from which a copy records who last changed it."""
 OFFSITE_COPIES_MAX = 100
 EVERY_SECONDS_DEFAULT = 3600
 LOCK_DAYS_MAX = 3650
@@ -84,7 +86,8 @@ class OffsiteCopyRecord(Value, frozen=True):
 
     `since_ms` is when the copy was created or resumed. `requested_ms` is when a change or a caller
     asked for a run that has not begun yet; otherwise 0. `awaited` is the result of the run
-    during which the next run was requested.
+    during which the next run was requested. `author` is the encoded principal that last changed
+    the copy; each deletion is authorized as that principal.
     """
 
     spec: OffsiteCopySpec
@@ -93,6 +96,7 @@ class OffsiteCopyRecord(Value, frozen=True):
     requested_ms: int = 0
     run: OffsiteRun = OffsiteRun()
     awaited: OffsiteResult | UnsetType = UNSET
+    author: bytes | UnsetType = UNSET
 
 
 class OffsiteState(StrEnum):
@@ -125,6 +129,7 @@ class PutOffsiteCopy(Value, frozen=True, tag="put_offsite_copy"):
 
     spec: OffsiteCopySpec
     expect_revision: int = 0
+    author: bytes | UnsetType = UNSET
 
 
 class DropOffsiteCopy(Value, frozen=True, tag="drop_offsite_copy"):

@@ -8,10 +8,17 @@ import pytest
 
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.offsite import OffsiteCopySpec, OffsiteResult, OffsiteState, PutOffsiteCopy
+from blixard.model.offsite import (
+    OffsiteCopyRecord,
+    OffsiteCopySpec,
+    OffsiteResult,
+    OffsiteState,
+    PutOffsiteCopy,
+)
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.problem import ProblemKind
 from blixard.reconcile.backup import offsite_loop, operations
+from blixard.services.backup.schedule_authorization import SchedulePolicies
 from blixard.state.backup import operations as rules
 from tests.services.backup.test_schedules import audit_lines
 from tests.support.clusters.in_process_node import InProcessNode
@@ -107,3 +114,26 @@ async def test_a_run_fails_with_its_daemon(node: InProcessNode, ends: Ends) -> N
     (operation,) = await client_of(node).operations(with_offsite=True)
     assert "was stopped" in (await client_of(node).wait_operation(operation.id)).message
     assert node.state.offsite_copies["far"].run.failures == 1
+
+
+async def test_a_policy_reserves_releases_for_admins(node: InProcessNode) -> None:
+    first, second = await back_up(node), await back_up(node)
+    admin, operator = client_of(node), client_of(node, Role.OPERATOR, ("default",))
+    text = 'forbid (principal, action == Action::"OffsiteCopyService/SetOffsiteCopy", resource)'
+    await admin.set_policy("locks", text + ' when { principal.role != "admin" };')
+    denial = await expect_error(operator.delete_vm_backups([first.id], release=True))
+    assert denial.code is Code.PERMISSION_DENIED
+    assert (await admin.delete_vm_backups([first.id], release=True)).deleted
+    await admin.set_policy("locks", text + ' when { resource.tenant == "acme" };')
+    assert (await operator.delete_vm_backups([second.id], release=True)).deleted
+
+
+async def test_a_hold_applies_to_a_copy_without_an_author(node: InProcessNode) -> None:
+    backup, copy = await back_up(node), OffsiteCopyRecord(OffsiteCopySpec("far"))
+    policies = SchedulePolicies(node.runtime.node_ctx, node.runtime.pipeline.authorizer)
+    hold = 'forbid (principal, action == Action::"VmService/DeleteVmBackups", resource)'
+    for tenant, protected in (("acme", []), ("default", [backup.id])):
+        await client_of(node).set_policy(
+            "hold", f'{hold} when {{ resource.tenant == "{tenant}" }};'
+        )
+        assert list(await policies.protected_ids(copy, [backup])) == protected

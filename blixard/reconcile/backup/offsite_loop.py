@@ -21,7 +21,6 @@ from blixard.model.offsite import (
     BeginOffsiteRun,
     EndOffsiteRun,
     OffsiteCopyRecord,
-    OffsiteCopySpec,
     OffsiteResult,
 )
 from blixard.model.operation import OperationKind, OperationState
@@ -29,7 +28,7 @@ from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.schedule import MESSAGE_MAX
 from blixard.reconcile.backup.offsite_run import BucketMemory, run_offsite_copy
 from blixard.reconcile.backup.operations import INTERNAL_ERROR, OperationRun, interrupted_message
-from blixard.reconcile.backup.ports import BackupPorts
+from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.scheduler.backup.offsite import start_ms_on
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
@@ -48,8 +47,13 @@ class OffsiteLoop:
     :param on_failure: called if the loop itself crashes.
     """
 
-    def __init__(self, ports: BackupPorts, on_failure: Callable[[BaseException], None]) -> None:
-        self._ports, self._on_failure = ports, on_failure
+    def __init__(
+        self,
+        ports: BackupPorts,
+        authorizer: ScheduleAuthorizer,
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._ports, self._authorizer, self._on_failure = ports, authorizer, on_failure
         self._wakeup = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._running: dict[str, asyncio.Task[None]] = {}
@@ -119,7 +123,7 @@ class OffsiteLoop:
         if not await self._try_propose(begin):
             return
         run: OperationRun[OffsiteResult] = self._ports.operations.start(
-            f"off-site copy {name}", partial(self._copy, record.spec)
+            f"off-site copy {name}", partial(self._copy, record)
         )
         watcher = spawn(
             self._cancel_if_superseded(run, record, number),
@@ -136,7 +140,10 @@ class OffsiteLoop:
             await asyncio.wait([run.task])
         await self._try_propose(_end_of(run, name, number))
 
-    async def _copy(self, spec: OffsiteCopySpec, run: OperationRun[OffsiteResult]) -> OffsiteResult:
+    async def _copy(
+        self, copy: OffsiteCopyRecord, run: OperationRun[OffsiteResult]
+    ) -> OffsiteResult:
+        spec, protected_ids = copy.spec, partial(self._authorizer.protected_ids, copy)
         record = BackupOperationRecord(
             id="",
             kind=OperationKind.OFFSITE_COPY,
@@ -149,7 +156,7 @@ class OffsiteLoop:
         )
         await run.begin(record)
         memory = self._memories.setdefault(spec.name, BucketMemory())
-        result = await run_offsite_copy(self._ports, spec, memory, run.on_progress)
+        result = await run_offsite_copy(self._ports, spec, memory, run.on_progress, protected_ids)
         run.notes = (
             f"{result.copied_backups} copied, {result.deleted_backups} deleted, "
             f"{result.backups} in the bucket",

@@ -38,6 +38,7 @@ class BucketRetention:
         """The backups whose manifest in the bucket is damaged."""
         self._findings: dict[BackupLabel, set[Finding]] = {}
         self._uploaded: dict[BackupLabel, set[Finding]] = {}
+        self._confirmed: dict[BackupLabel, VmBackup] = {}
 
     def read_source(self, store: OpenStore, labels: Collection[BackupLabel]) -> None:
         """Read the origins of these backups, and the findings, from the source store."""
@@ -93,10 +94,15 @@ class BucketRetention:
         for heads in bucket.directory.read_heads(list(tenants)):
             for label, head in heads.items():
                 if not isinstance(head, CorruptDataError):
+                    self._confirmed[label] = head.backup
                     tenants[label] = head.backup.tenant
                     self._add_origin(head.backup)
         self.unreadable.update(label for label, tenant in tenants.items() if not tenant)
         return tenants
+
+    def confirmed_backup(self, label: BackupLabel) -> VmBackup:
+        """Return a backup as `confirmed_tenants` has read it, or else what its file name tells."""
+        return self._confirmed.get(label) or VmBackup(id=label.id, name=label.name, uuid=label.uuid)
 
     def cluster_of(self, label: BackupLabel) -> str:
         """Return the ID of the cluster that took a backup; '' if its manifest is unreadable."""

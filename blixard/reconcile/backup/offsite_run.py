@@ -10,7 +10,7 @@ deletes no backup.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -41,7 +41,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.offsite import OffsiteCopySpec, OffsiteResult
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.schedule import Retention
-from blixard.model.vm_backup import IDS_MAX, backup_id
+from blixard.model.vm_backup import IDS_MAX, VmBackup, backup_id
 from blixard.model.volume import MIB
 from blixard.reconcile.backup.offsite_retention import BucketRetention
 from blixard.reconcile.backup.ports import BackupPorts
@@ -57,6 +57,9 @@ _INCOMPLETE = "an off-site run found that its manifest or its chunks are missing
 _BEST = Retention(last=1)
 """Keeps only the newest backup, the last good backup and the last backup that passed a drill."""
 
+ProtectedIds = Callable[[Sequence[VmBackup]], Awaitable[set[str]]]
+"""Returns the IDs of the backups whose deletion a policy forbids."""
+
 
 @dataclass
 class BucketMemory:
@@ -68,7 +71,11 @@ class BucketMemory:
 
 
 async def run_offsite_copy(
-    ports: BackupPorts, spec: OffsiteCopySpec, memory: BucketMemory, progress: ProgressListener
+    ports: BackupPorts,
+    spec: OffsiteCopySpec,
+    memory: BucketMemory,
+    progress: ProgressListener,
+    protected_ids: ProtectedIds,
 ) -> OffsiteResult:
     """Bring a bucket up to date with its store.
 
@@ -92,7 +99,7 @@ async def run_offsite_copy(
         except BlixardError as error:
             source = Source(error.message, directory.heartbeat)
         run = await bucket.run(partial(_Run, ports, spec, memory, source, progress=progress))
-        result = await run.perform(bucket)
+        result = await run.perform(bucket, protected_ids)
         stores.health[spec.name] = await bucket.run(lambda store: read_health(store.directory))
     if problems := run.problems():
         raise BlixardError(Code.FAILED_PRECONDITION, "; ".join(problems))
@@ -155,11 +162,11 @@ class _Run:
         self._problems: list[str] = []
         self._copied_bytes = self._estimated_bytes = 0
 
-    async def perform(self, handle: StoreHandle) -> OffsiteResult:
+    async def perform(self, handle: StoreHandle, protected_ids: ProtectedIds) -> OffsiteResult:
         copied_count = await handle.run(lambda _: self._copy_and_lock())
         deleted_count = freed_bytes = 0
         if not self._source.problem:
-            deleted_count = await self._delete_expired(handle)
+            deleted_count = await self._delete_expired(handle, protected_ids)
             freed_bytes = await handle.run(lambda _: self._prune(has_deleted=bool(deleted_count)))
         self._progress(self._writer.uploaded_bytes, self._writer.uploaded_bytes)
         return OffsiteResult(
@@ -274,11 +281,13 @@ class _Run:
         is_known = self._copied_bytes <= self._estimated_bytes
         self._progress(self._copied_bytes, self._estimated_bytes if is_known else None)
 
-    async def _delete_expired(self, handle: StoreHandle) -> int:
-        """Delete the backups that are neither kept nor locked, and return their number."""
+    async def _delete_expired(self, handle: StoreHandle, protected_ids: ProtectedIds) -> int:
+        """Delete the backups that are not kept, locked or protected, and return their number."""
         deletable = await handle.run(self._find_deletable)
         deleted: set[BackupLabel] = set()
-        for (name, tenant), labels in sorted(deletable.items()):
+        for (name, tenant), expired in sorted(deletable.items()):
+            protected = await protected_ids(list(map(self._retention.confirmed_backup, expired)))
+            labels = [label for label in expired if label.id not in protected]
             for start in range(0, len(labels), IDS_MAX):
                 batch = labels[start : start + IDS_MAX]
                 note = NoteVmBackups(

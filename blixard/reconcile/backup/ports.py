@@ -10,6 +10,7 @@ from blixard.aiokit.watermark import Watch
 from blixard.backups.stores import BackupStores
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.model.errors import BlixardError
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
@@ -45,9 +46,9 @@ class BackupPorts:
 
 
 class ScheduleAuthorizer(Protocol):
-    """Authorizes a schedule's actions, and audits each denial.
+    """Authorizes the actions of a schedule or an off-site copy, and audits each denial.
 
-    The actions are checked against the policies that apply to the author of the schedule.
+    The actions are checked against the policies that apply to the author of the schedule or copy.
     """
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
@@ -60,3 +61,6 @@ class ScheduleAuthorizer(Protocol):
 
         :raises BlixardError: PERMISSION_DENIED if the schedule may delete no backup of the VM.
         """
+
+    async def protected_ids(self, copy: OffsiteCopyRecord, backups: Sequence[VmBackup]) -> set[str]:
+        """Return the IDs of the backups that the off-site copy must not delete."""

@@ -284,6 +284,9 @@ def _put_offsite_copy_actions(
 ) -> Iterator[Action]:
     """Yield the change of an off-site copy, and what its runs will do on the caller's behalf."""
     yield Action(called, replace(CLUSTER, name=body.spec.name))
+    old = state.offsite_copies.get(body.spec.name)
+    if old is not None and body.spec == replace(old.spec, paused=True):
+        return  # A policy against the effects of the runs must not prevent stopping them.
     if body.spec.cluster_state:
         yield Action("MemberService/BackupState", CLUSTER, implied=True)
     if body.spec.keep != Retention():
@@ -456,6 +459,10 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
             # and a restore must not be a way to remove such a label.
             if labels != backup.labels:
                 yield Action("VmService/UpdateVm", recorded, implied=True)
+        if isinstance(request, r.DeleteVmBackupsRequest) and request.release:
+            # A release exempts the backup from the lock that the off-site copy sets.
+            copy = replace(CLUSTER, name=backup.store, tenant=backup.tenant)
+            yield Action("OffsiteCopyService/SetOffsiteCopy", copy, implied=True)
         if isinstance(request, r.DrillVmBackupRequest):
             yield Action("VmService/RestoreVm", recorded, implied=True)
         reads_files = isinstance(request, r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest)

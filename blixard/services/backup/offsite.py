@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import offsite as o
@@ -52,7 +53,8 @@ async def set_offsite_copy(
         if old is not None and old.spec == spec:
             return Decision(body=None)
         revision = 0 if old is None else old.revision
-        return Decision(body=o.PutOffsiteCopy(spec=spec, expect_revision=revision))
+        author = ctx.call.principal.encode() if state.level >= o.OFFSITE_AUTHOR_LEVEL else UNSET
+        return Decision(body=o.PutOffsiteCopy(spec=spec, expect_revision=revision, author=author))
 
     if request.dry_run:
         body = decide(ctx.node_ctx.state).body

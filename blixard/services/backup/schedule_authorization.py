@@ -1,13 +1,16 @@
-"""Authorizes the actions of a backup schedule as if the schedule's author had requested them."""
+"""Authorizes the actions of a schedule or an off-site copy as if its author had requested them."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from blixard.model.audit import AuditEvent
+from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
@@ -17,6 +20,9 @@ from blixard.services.authz.actions import DELETE_BACKUPS, TAKE_BACKUP
 from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import backup_resource, resource_of
+
+_UNKNOWN_ADMIN = Principal(kind="token", name="(unknown)", role=Role.ADMIN)
+"""Stands in for the author of an off-site copy from before OFFSITE_AUTHOR_LEVEL."""
 
 
 class SchedulePolicies:
@@ -49,8 +55,19 @@ class SchedulePolicies:
         allowed = [backup for backup in backups if backup_resource(backup) not in denials]
         return allowed, next(iter(denials.values()), None)
 
+    async def protected_ids(self, copy: OffsiteCopyRecord, backups: Sequence[VmBackup]) -> set[str]:
+        """Return the IDs of the backups that a policy forbids the copy's author to delete."""
+        copy = replace(copy, author=copy.author or _UNKNOWN_ADMIN.encode())
+        ids: dict[Resource, set[str]] = {}
+        for backup in backups:
+            ids.setdefault(backup_resource(backup), set()).add(backup.id)
+            if (vm := self._node_ctx.state.vms.get(backup.uuid)) is not None:
+                ids.setdefault(resource_of(vm), set()).add(backup.id)
+        denied = [ids[each] for each in ids if await self._denial(copy, DELETE_BACKUPS, each)]
+        return set[str]().union(*denied)
+
     async def _denial(
-        self, schedule: ScheduleRecord, method: str, vm: Resource
+        self, schedule: ScheduleRecord | OffsiteCopyRecord, method: str, vm: Resource
     ) -> BlixardError | None:
         """Return an error if a policy forbids the schedule's author to use a method.
 
@@ -64,13 +81,14 @@ class SchedulePolicies:
             policy := self._authorizer.denying_policy(state, author, method, vm)
         ):
             return None
+        kind = "schedule" if isinstance(schedule, ScheduleRecord) else "offsite-copy"
         node_ctx.audit.record_denial(
             AuditEvent(
                 at_ms=node_ctx.now_ms(),
                 principal=author.describe(),
                 method=method,
                 resource=f"vm/{vm.name}",
-                fields=(f"schedule={schedule.name}",),
+                fields=(f"{kind}={schedule.spec.name}",),
                 code=Code.PERMISSION_DENIED.value,
                 node=node_ctx.node,
                 tenant=vm.tenant,
@@ -83,6 +101,6 @@ class SchedulePolicies:
         )
 
 
-def author_of(schedule: ScheduleRecord) -> Principal | None:
+def author_of(schedule: ScheduleRecord | OffsiteCopyRecord) -> Principal | None:
     """Return the principal that last changed the schedule, or None if none is recorded."""
     return msgspec.msgpack.decode(schedule.author, type=Principal) if schedule.author else None

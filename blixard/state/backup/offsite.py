@@ -32,6 +32,7 @@ def put(state: ClusterState, command: c.Command, body: o.PutOffsiteCopy) -> Rule
         since_ms=command.at_ms if old is None or old.spec.paused else old.since_ms,
         requested_ms=0 if body.spec.paused else command.at_ms,
         run=o.OffsiteRun() if old is None else old.run,
+        author=body.author,
     )
     return _with_record(state, new)
 

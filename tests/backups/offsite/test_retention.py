@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from blixard.client import Client
+from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.recovery_point import PointKind, PointVerdict
@@ -71,3 +73,23 @@ def test_findings_are_locked_as_long_as_their_backup(endpoint: str, sites: Sites
     site.copy()
     (finding,), (manifest,) = bucket.object_keys("findings"), bucket.object_keys("backups")
     assert bucket.locked_until(finding) == bucket.locked_until(manifest)
+
+
+def test_a_later_policy_protects_backups_and_allows_a_pause(endpoint: str, sites: Sites) -> None:
+    site = sites(Bucket(endpoint))
+    site.set_up()
+    held = site.back_up(0).id
+    site.copy()
+    daemon, token = site.daemon, site.client.create_token("ops", Role.ADMIN)
+    with Client(daemon.https_endpoint, token=token, ca_file=daemon.ca_file) as admin:
+        spec = OffsiteCopySpec("offsite", keep=Retention(last=1))
+        admin.set_offsite_copy(spec, update_mask=["keep", "paused"])
+        site.copy()
+        hold = 'forbid (principal, action == Action::"VmService/DeleteVmBackups", resource)'
+        admin.set_policy("hold", hold + ' when { resource.tenant == "default" };')
+        admin.set_offsite_copy(OffsiteCopySpec("offsite", paused=True), update_mask=["paused"])
+    newest = site.back_up(1).id
+    assert site.copy().deleted_backups == 0
+    assert set(site.verify()) == {held, newest}
+    site.client.delete_policy("hold")
+    assert site.copy().deleted_backups == 1
