@@ -10,6 +10,7 @@ from blixard.model.schedule import RunState
 from blixard.scheduler.backup.due import schedule_statuses
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names, join_reasons
+from blixard.state.backup.coverage import all_schedules
 from blixard.state.vm.live_copy import backups_in_use
 
 
@@ -79,3 +80,25 @@ def failing_schedules(facts: Facts) -> Iterator[Problem]:
                 "next attempt for each VM",
                 tenant=schedule.tenant,
             )
+
+
+def failing_hidden_schedules(facts: Facts) -> Iterator[Problem]:
+    """Tell a tenant about its VMs that a schedule for all tenants fails to back up."""
+    state, failing = facts.state, set[str]()
+    for name, schedule in all_schedules(state).items():
+        if name in state.schedules or schedule.spec.paused or state.restore_pause:
+            continue
+        zone = facts.time_zones.get(schedule.spec.time_zone, UTC)
+        statuses = schedule_statuses(state, schedule, facts.now_ms, zone)
+        failing.update(vm.name for vm in statuses if vm.overdue or vm.failures)
+    for vm in filter(None, map(state.vm, failing)):
+        # The run's message can name the schedule's author, or another tenant's backup.
+        yield Problem(
+            kind=ProblemKind.BACKUP_FAILING,
+            subject=f"vm/{vm.name}",
+            severity=Severity.WARNING,
+            summary=f"scheduled backups of VM {vm.name} have failed or are overdue",
+            remedy="if the tenant has reached its backup quota, delete backups that are no longer "
+            "needed. Otherwise ask an administrator to check the schedule",
+            tenant=vm.owner,
+        )

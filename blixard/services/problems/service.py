@@ -30,6 +30,7 @@ from blixard.services.problems.rules import find_problems, truncate
 from blixard.services.problems.topology import fault_tolerance
 from blixard.services.usage.gathering import Gatherer
 from blixard.services.views.members import member_views
+from blixard.state.backup.coverage import all_schedules
 
 LEADER_TIMEOUT_SECONDS = 3.0
 
@@ -169,7 +170,7 @@ async def _examine_quorum(node_ctx: NodeContext) -> tuple[bool, tuple[Member, ..
 
 def _with_time_zones(facts: Facts) -> Facts:
     """Add the time zones of the backup schedules. Blocking."""
-    zones = {schedule.spec.time_zone for schedule in facts.state.schedules.values()}
+    zones = {schedule.spec.time_zone for schedule in all_schedules(facts.state).values()}
     return dataclasses.replace(facts, time_zones={zone: zone_or_utc(zone) for zone in zones})
 
 

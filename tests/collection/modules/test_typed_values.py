@@ -130,3 +130,9 @@ def test_every_module_normalizes_names_and_choices_but_no_free_text(module: str)
             cases = {" A ": " A "}
         for typed, expected in cases.items():
             assert normalize_options({name: option}, {name: typed})[0] == {name: expected}
+
+
+def test_an_unquoted_serial_number_causes_a_warning() -> None:
+    spec = SPECS["DEVICE_CLASS"]["argument_spec"]
+    (warning,) = coerce_strings(spec, {"serials": ["0012345", 0o012345]})[1]
+    assert warning.startswith("serials[1]: ") and "'5349'" in warning

@@ -462,6 +462,15 @@ def test_a_stuck_migration_on_a_shared_pool_is_ended_without_data_loss() -> None
     assert problem.detail.endswith("blixard vm recover web --host-is-off")
 
 
+def test_a_tenant_learns_that_a_hidden_schedule_fails_for_its_vm() -> None:
+    world = after(put("schedules", "often", replace(SCHEDULE, tenant="")))
+    world.run(130)
+    (problem,) = world.problems("default")
+    assert (problem.kind, problem.subject) == ("backup_failing", "vm/web")
+    assert "often" not in str(problem)
+    assert world.problems("acme") == []
+
+
 def test_the_pool_of_another_tenant_is_hidden() -> None:
     world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
     assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]

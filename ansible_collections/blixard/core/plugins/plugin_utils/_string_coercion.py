@@ -22,6 +22,8 @@ CLOUD_CONFIG = "#cloud-config\n"
 _SIZES = ("size", "host_memory", *(option for option, kind in KINDS.items() if kind == "size"))
 _AS_YAML = ("user_data", "network_config")
 _NUMBER_LISTS = ("ports", "trunk")
+_IDENTIFIER_LISTS = ("serials",)
+"""Options whose leading zeros matter. YAML reads 0012345 as the octal number 5349."""
 
 
 def coerce_strings(spec, args, within=""):
@@ -72,9 +74,9 @@ def _coerce_string(name, value, field, secret):
     if name == "content" and isinstance(value, (Mapping, list)):
         return json.dumps(untagged(value), default=str), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
-        if name != "mac":
+        if name != "mac" and field.partition("[")[0] not in _IDENTIFIER_LISTS:
             return value, ""  # an integer converts to a string without loss
-        value, what = _mac(value), "a number"
+        value, what = _mac(value) if name == "mac" else value, "a number"
     elif isinstance(value, bool):
         what = "a boolean"
     elif isinstance(value, float):
