@@ -14,7 +14,7 @@ from blixard.daemon.cluster.force_new_cluster import (
     prepare_from_backup,
     prepare_from_log,
 )
-from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys
+from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys, saved_ca_warning
 from blixard.daemon.cluster.witness import joined_as_witness
 from blixard.model.errors import BlixardError
 
@@ -73,6 +73,8 @@ def run_recovery(
             recovery = prepare_from_backup(settings, backup, now_ms, rehearsal=rehearsal)
         saved_keys = None if keys is None else read_saved_keys(keys, recovery.state)
         _print_stderr(recovery_warning(recovery) if backup is None else _restore_warning(recovery))
+        if saved_keys is not None:
+            _print_stderr(saved_ca_warning(saved_keys, recovery.state))
         if not yes and not _confirm():
             _print_stderr("nothing was changed")
             return 1

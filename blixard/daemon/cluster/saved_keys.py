@@ -6,6 +6,8 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
+from cryptography import x509
+
 from blixard.model.errors import BlixardError, invalid
 from blixard.security import authority, keyfiles, secretbox
 from blixard.security.peer_id import reserve_current_key
@@ -37,6 +39,27 @@ def read_saved_keys(directory: Path, state: ClusterState) -> dict[str, bytes]:
             cause = error.message.replace(str(copy), str(directory)).partition(";")[0]
             raise invalid("--keys", f"{cause}: {remedy}") from error
     return files
+
+
+def saved_ca_warning(files: dict[str, bytes], state: ClusterState) -> str:
+    """Return the warning that the keys may be from before a replacement of the CA.
+
+    The state names a CA only in the records of client certificates, so it cannot always tell.
+    """
+    certificate = x509.load_pem_x509_certificate(files[authority.CERTIFICATE])
+    sha256 = authority.Authority(certificate=certificate, key=None).sha256
+    issuers = [
+        (each.created_at_ms, each.ca_sha256) for each in state.tokens.values() if each.ca_sha256
+    ]
+    evidence = ""
+    if issuers and max(issuers)[1] != sha256:
+        evidence = "The newest client certificate in the state is from a different CA. "
+    return (
+        f"--keys installs the CA with SHA-256 {sha256}, valid since "
+        f"{certificate.not_valid_before_utc:%Y-%m-%d}. {evidence}If you have replaced this CA, "
+        "the restore makes it valid again: use a newer copy of pki, or replace the CA after the "
+        "restore (docs/operations/certificates.md)."
+    )
 
 
 def install_keys(data_dir: Path, files: dict[str, bytes], now_ms: int) -> None:

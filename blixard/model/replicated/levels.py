@@ -165,6 +165,8 @@ CPU_MODELS_LEVEL = 19
 """Feature level from which nodes report their usable CPU models, and a VM can select a model."""
 BACKGROUND_VERIFICATION_LEVEL = 19
 """Feature level from which a promoted replica can be verified after the guest has started."""
+ISSUER_LEVEL = 22
+"""Feature level from which the record of a client certificate names its CA."""
 ACTIVITIES_LEVEL = 22
 """Feature level from which the rules know that a live copy has partial disks and can be undone."""
 REPORT_CAUSES_LEVEL = 22

@@ -641,6 +641,8 @@ class TokenRecord(Value, frozen=True):
 
     `session` is set if the token is a browser session. `name` is then the user's name and need not
     be unique, and `secret_sha256` is empty until the sign-in link is redeemed.
+
+    `ca_sha256` identifies the CA that has issued a client certificate, from ISSUER_LEVEL on.
     """
 
     id: str
@@ -653,6 +655,7 @@ class TokenRecord(Value, frozen=True):
     tenants: tuple[str, ...] | UnsetType = UNSET
     delegated: bool | UnsetType = UNSET
     session: SessionRecord | UnsetType = UNSET
+    ca_sha256: str | UnsetType = UNSET
 
 
 class Outcome(Value, frozen=True):

@@ -13,6 +13,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.levels import ISSUER_LEVEL
 from blixard.model.replicated.records import TokenRecord
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.caller_certificate import key_sha256
@@ -48,6 +49,7 @@ class TokenService:
                 )
         if request.delegated:
             ctx.check_level(c.TEAMS_LEVEL)
+        names_ca = csr is not None and ctx.node_ctx.state.level >= ISSUER_LEVEL
         record = TokenRecord(
             id=request.id,
             name=request.name,
@@ -57,6 +59,7 @@ class TokenService:
             created_at_ms=now_ms,
             expires_at_ms=now_ms + request.ttl_seconds * 1000 if request.ttl_seconds else 0,
             delegated=request.delegated or UNSET,
+            ca_sha256=ctx.node_ctx.ca_sha256 if names_ca else UNSET,
         )
 
         def decide(state: ClusterState) -> Decision:

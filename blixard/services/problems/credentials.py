@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from blixard.model.problem import Problem, ProblemKind
+from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import TokenRecord
 from blixard.services.problems.certificates import DAY_MS
 from blixard.services.problems.facts import Facts
@@ -45,6 +45,21 @@ def expiring_tokens(facts: Facts) -> Iterator[Problem]:
                 + _describe_expiry(token.expires_at_ms, facts.now_ms),
                 remedy="give its clients a new token or certificate, and only then run "
                 f"'blixard token revoke {token.id}'",
+            )
+
+
+def certificates_of_replaced_ca(facts: Facts) -> Iterator[Problem]:
+    """Report each client certificate that would be valid if its CA had not been replaced."""
+    for token in facts.state.tokens.values():
+        has_ended = token.revoked or 0 < token.expires_at_ms <= facts.now_ms
+        if token.ca_sha256 and token.ca_sha256 != facts.ca_sha256 and not has_ended:
+            yield Problem(
+                kind=ProblemKind.CERTIFICATE_EXPIRING,
+                subject=f"token/{token.id}",
+                severity=Severity.WARNING,
+                summary=f"the client certificate {token.name} is invalid: its CA was replaced",
+                remedy=f"run 'blixard token revoke {token.id}', and give its clients a new "
+                "certificate",
             )
 
 

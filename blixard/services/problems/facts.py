@@ -34,6 +34,7 @@ class Facts:
     now_ms: int
     has_quorum: bool = True
     uses_etcd: bool = False
+    ca_sha256: str = ""
     members: tuple[Member, ...] = ()
     observations: Mapping[str, NodeObservations] = field(default_factory=dict)
     time_zones: Mapping[str, tzinfo] = field(default_factory=dict)

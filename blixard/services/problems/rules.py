@@ -82,6 +82,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     guests.violated_placements,
     hosts.unverified_bmcs,
     credentials.expiring_tokens,
+    credentials.certificates_of_replaced_ca,
     storage.pools,
     storage.damaged_images,
     storage.old_disks,

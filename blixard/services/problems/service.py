@@ -114,6 +114,7 @@ class ProblemService:
             now_ms=node_ctx.now_ms(),
             has_quorum=has_quorum,
             uses_etcd=node_ctx.cluster_ports.uses_etcd,
+            ca_sha256=node_ctx.ca_sha256,
             members=members,
             observations=observations,
         )

@@ -149,6 +149,7 @@ async def test_documented_ca_replacement_works(tmp_path: Path) -> None:
             daemons = cluster.daemons
             async with AsyncClient(cluster.endpoint("n1")) as client1:
                 before = await client1.member_certificate()
+                await client1.create_certificate("awx", Role.VIEWER)
             script = PAGE.read_text().partition("```sh\n")[2].partition("```")[0]
             script = script.replace("/var/lib/blixard", str(daemons["n1"].data_dir))
             await asyncio.to_thread(
@@ -166,6 +167,10 @@ async def test_documented_ca_replacement_works(tmp_path: Path) -> None:
 
             async with AsyncClient(cluster.endpoint("n2")) as client2:
                 token = await client2.create_token("ci", Role.VIEWER)
+                await client2.create_certificate("renewed", Role.VIEWER)
+                problems = str(await client2.problems())
+                assert "certificate awx is invalid" in problems
+                assert problems.count("its CA was replaced") == 1
                 after = [await client2.renew_certificate(name) for name in cluster.names]
             assert [found.has_ca_key for found in after] == [True, True, False]
             (ca,) = {found.ca.sha256 for found in after}

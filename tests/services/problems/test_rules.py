@@ -471,6 +471,12 @@ def test_a_tenant_learns_that_a_hidden_schedule_fails_for_its_vm() -> None:
     assert world.problems("acme") == []
 
 
+def test_the_certificate_of_a_replaced_ca_is_listed_until_it_is_revoked() -> None:
+    (problem,) = after(token(1, 400, ca_sha256="old")).problems()
+    assert "token revoke 7c" in problem.remedy
+    assert after(token(1, 400, ca_sha256="old", revoked=True)).problems() == []
+
+
 def test_the_pool_of_another_tenant_is_hidden() -> None:
     world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
     assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]
