@@ -16,6 +16,7 @@ from typing import Protocol, TypeVar
 from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
+from blixard.backups.index_repair import IndexRepair
 from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry, StoredChunk
 from blixard.backups.store_io.path import StorePath
@@ -63,6 +64,7 @@ class ChunkStore:
         self._pack, self._packs_written = PackBuilder(directory.cipher), 0
         self.verify_reused = False
         self.reader = PackReader(directory, self._on_pack_damaged)
+        self._index_repair = IndexRepair(directory, index)
         self._ignored_packs: set[str] = set()
         self._damaged_packs: set[str] = set()
         self._last_futile_rescan_at = -_RESCAN_SECONDS
@@ -269,6 +271,8 @@ class ChunkStore:
             missing = yield from self._read_packs(self.pack_sizes, wanted, read_pack)
             if len(missing) == len(wanted):
                 self._last_futile_rescan_at, may_rescan = time.monotonic(), False
+        if missing and self._index_repair.rebuild_if_wrong(missing, self.pack_sizes):
+            yield from self._read_packs(self.pack_sizes, list(missing), read_pack)
 
     def _read_packs(
         self, pack_names: Collection[str], digests: Sequence[bytes], read_pack: _ReadPack[T]

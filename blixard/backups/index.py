@@ -22,14 +22,17 @@ PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
 PRAGMA journal_size_limit = 16777216;
 """
-_SCHEMA = """
-PRAGMA secure_delete = OFF;
-CREATE TABLE IF NOT EXISTS packs (
+_TABLES = """
+CREATE TABLE IF NOT EXISTS {database}.packs (
     id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE NOT NULL, size INTEGER NOT NULL);
-CREATE TABLE IF NOT EXISTS pieces (
+CREATE TABLE IF NOT EXISTS {database}.pieces (
     digest BLOB, pack INTEGER, offset INTEGER, length INTEGER, compressed INTEGER,
     PRIMARY KEY (digest, pack)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS removed (pack INTEGER PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS {database}.removed (pack INTEGER PRIMARY KEY);
+"""
+_SCHEMA = f"""
+PRAGMA secure_delete = OFF;
+{_TABLES.format(database="main")}
 CREATE TEMP TABLE unsorted (digest BLOB);
 CREATE TEMP TABLE noted (digest BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TEMP TABLE chosen (pack INTEGER PRIMARY KEY);
@@ -65,12 +68,36 @@ class ChunkIndex:
     """
 
     def __init__(self, path: Path | None, heartbeat: Callable[[], None]) -> None:
-        self._db = connect(path, _SCHEMA)
+        self._path, self._db = path, connect(path, _SCHEMA)
         self._db.set_progress_handler(heartbeat, 1_000_000)
 
     def close(self) -> None:
         """Close the connection."""
         self._db.close()
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the index was built for this connection, and is not a file of earlier jobs."""
+        return self._path is None
+
+    def reset(self) -> None:
+        """Delete the damaged file, and continue with an empty temporary index.
+
+        The marks of needed chunks are kept. Other connections keep using the deleted file.
+        """
+        assert self._path is not None
+        # SQLite prefers a temporary table to a table of the same name in the file.
+        self._db.executescript(_TABLES.format(database="temp"))
+        discard(self._path)
+        self._path = None
+
+    def entries_before_reset(self, pack: str) -> list[PackEntry]:
+        """Return a pack's table according to the deleted file."""
+        select = (
+            "SELECT digest, offset, length, compressed "
+            "FROM main.pieces JOIN main.packs ON id = pack WHERE name = ?"
+        )
+        return [PackEntry(*row) for row in self._db.execute(select, [pack])]
 
     def last_pack_id(self) -> int:
         """Return the ID of the pack that was added last. Later packs get higher IDs."""
