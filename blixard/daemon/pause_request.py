@@ -1,42 +1,72 @@
 """Pauses a cluster whose log was restored in etcd, before the node's control loops start.
 
-``blixardd --restore`` writes the pause into the restored state. A snapshot of etcd cannot be edited
-in that way, so the restore leaves a file in the data directory of each node instead.
+``blixardd --restore`` edits the restored state: it adds the pause, revokes the tokens and forgets
+pending work. A snapshot of etcd cannot be edited in that way, so the restore leaves a file in the
+data directory of each node instead, and a command makes those changes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from functools import partial
+from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.daemon.host.node_report import retry_until_committed
 from blixard.daemon.node import Node
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, SetRestorePause
+from blixard.fileio.sync import sync_directory
+from blixard.model.replicated.commands import Body
+from blixard.model.restore_pause import (
+    INCARNATIONS_LEVEL,
+    RESTORE_PAUSE_LEVEL,
+    AcknowledgeRestore,
+    PrepareRestoredState,
+    SetRestorePause,
+)
 
 REQUEST_FILE = "state-restored"
 
 
 async def pause_if_requested(node: Node, cleanup: AsyncExitStack) -> None:
-    """Begin the pause if the request file exists, and remove the file."""
-    request = node.data_dir / REQUEST_FILE
-    if not await in_thread(request.exists):
-        return
-    body = SetRestorePause(paused=True, state_at_ms=node.state.clock_ms)
+    """Report the restore if the request file exists, and remove the file."""
+    request, state_at_ms = node.data_dir / REQUEST_FILE, node.state.clock_ms
 
-    async def propose() -> None:
-        await node.propose(body)
+    async def report(body: Body) -> None:
+        await _commit(node, body)
+        await in_thread(partial(_remove_durably, request))
 
     async def pause() -> None:
         async for _ in node.consensus.watch():
             if node.state.level >= RESTORE_PAUSE_LEVEL:
-                await retry_until_committed(propose)
-                await in_thread(partial(request.unlink, missing_ok=True))
+                await report(SetRestorePause(paused=True, state_at_ms=state_at_ms))
                 return
 
-    if node.state.level >= RESTORE_PAUSE_LEVEL:
+    def run_in_background(work: Coroutine[object, object, None]) -> None:
+        task = spawn(work, name="restore pause", on_failure=node.on_failure)
+        cleanup.push_async_callback(cancel_and_wait, task)
+
+    if not await in_thread(request.exists):
+        if node.settings.node.name in node.state.restore_unacknowledged_by:
+            run_in_background(_commit(node, AcknowledgeRestore()))  # A start needs no quorum.
+    elif node.state.level >= INCARNATIONS_LEVEL:
+        await report(PrepareRestoredState(state_at_ms=state_at_ms))
+        await _commit(node, AcknowledgeRestore())
+    elif node.state.level >= RESTORE_PAUSE_LEVEL:
         await pause()
     else:  # The level is activated only after all nodes have started.
-        task = spawn(pause(), name="restore pause", on_failure=node.on_failure)
-        cleanup.push_async_callback(cancel_and_wait, task)
+        run_in_background(pause())
+
+
+async def _commit(node: Node, body: Body) -> None:
+    async def propose() -> None:
+        await node.propose(body)
+
+    await retry_until_committed(propose)
+
+
+def _remove_durably(request: Path) -> None:
+    """Remove the file, which would count as a new restore if a power loss brought it back."""
+    request.unlink(missing_ok=True)
+    sync_directory(request.parent)

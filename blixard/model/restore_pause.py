@@ -10,6 +10,8 @@ from blixard.model.base import Value
 
 RESTORE_PAUSE_LEVEL = 21
 """Feature level from which the cluster can be paused after a state restore."""
+INCARNATIONS_LEVEL = 22
+"""Feature level from which a command in the log can start a new incarnation of the cluster."""
 NOT_EXAMINED = "the node has not examined the VM since the state restore"
 """The status message of a VM whose recorded state may be out of date."""
 
@@ -33,6 +35,16 @@ class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):
 
     paused: bool
     state_at_ms: int = 0
+
+
+class PrepareRestoredState(Value, frozen=True, tag="prepare_restored_state"):
+    """Reports that the log was restored in etcd. Only the first node's report resets the state."""
+
+    state_at_ms: int
+
+
+class AcknowledgeRestore(Value, frozen=True, tag="acknowledge_restore"):
+    """States that the proposer will not report the latest restore of the log again."""
 
 
 class DeclareLost(Value, frozen=True, tag="declare_lost"):

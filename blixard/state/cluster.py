@@ -118,6 +118,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
     `host_shutdowns` holds the members that have announced a host shutdown, and have not returned.
     `devices` holds the PCI and USB devices by node, and `device_classes` the classes by name.
+    `incarnation` is the latest incarnation that a command has started, or 0.
+    `restore_unacknowledged_by` names the members that may still report the latest restore of etcd.
     """
 
     cluster_id: str = ""
@@ -183,6 +185,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vm_retention_seconds: int = 0
     maintenance_lock: MaintenanceLock | None = None
     restore_pause: RestorePause | None = None
+    restore_unacknowledged_by: tuple[str, ...] = ()
+    incarnation: int = 0
     devices: HashTrieMap[str, tuple[HostDevice, ...]] = HashTrieMap()
     device_classes: HashTrieMap[str, DeviceClassRecord] = HashTrieMap()
 

@@ -123,6 +123,8 @@ class Snapshot(Value, frozen=True):
     balancing: BalancingRecord | UnsetType = UNSET
     maintenance_lock: MaintenanceLock | UnsetType = UNSET
     restore_pause: RestorePause | UnsetType = UNSET
+    restore_unacknowledged_by: tuple[str, ...] | UnsetType = UNSET
+    incarnation: int | UnsetType = UNSET
     devices: dict[str, tuple[HostDevice, ...]] | UnsetType = UNSET
     device_classes: dict[str, DeviceClassRecord] | UnsetType = UNSET
 
@@ -226,6 +228,8 @@ def _tables(state: ClusterState) -> dict[str, object]:
             vm_retention_seconds=state.vm_retention_seconds or UNSET,
             maintenance_lock=state.maintenance_lock or UNSET,
             restore_pause=state.restore_pause or UNSET,
+            restore_unacknowledged_by=state.restore_unacknowledged_by or UNSET,
+            incarnation=state.incarnation or UNSET,
             devices=dict(state.devices.items()) or UNSET,
             device_classes=dict(state.device_classes.items()) or UNSET,
         )
@@ -334,6 +338,8 @@ def decode(data: bytes) -> ClusterState:
         vm_retention_seconds=snapshot.vm_retention_seconds or 0,
         maintenance_lock=snapshot.maintenance_lock or None,
         restore_pause=snapshot.restore_pause or None,
+        restore_unacknowledged_by=snapshot.restore_unacknowledged_by or (),
+        incarnation=snapshot.incarnation or 0,
         devices=HashTrieMap(snapshot.devices or {}),
         device_classes=HashTrieMap(snapshot.device_classes or {}),
     )

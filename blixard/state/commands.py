@@ -51,7 +51,14 @@ from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, DeclareLost, SetRestorePause
+from blixard.model.restore_pause import (
+    INCARNATIONS_LEVEL,
+    RESTORE_PAUSE_LEVEL,
+    AcknowledgeRestore,
+    DeclareLost,
+    PrepareRestoredState,
+    SetRestorePause,
+)
 from blixard.model.standby import (
     PROTECT_LEVEL,
     REPLICA_BATCH_LEVEL,
@@ -87,6 +94,7 @@ from blixard.state.nodes import (
     enrolments,
     health,
     host_shutdown,
+    incarnations,
     maintenance,
     members,
     nodes,
@@ -174,6 +182,10 @@ COMMANDS: Mapping[type, CommandSpec] = {
         maintenance.release_audit_fields,
         level=MAINTENANCE_LOCK_LEVEL,
     ),
+    PrepareRestoredState: CommandSpec(
+        incarnations.prepare_restored_state, "cluster/recovery", level=INCARNATIONS_LEVEL
+    ),
+    AcknowledgeRestore: CommandSpec(incarnations.acknowledge_restore, "", level=INCARNATIONS_LEVEL),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,
         "cluster/recovery",

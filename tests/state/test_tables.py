@@ -22,7 +22,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.requests import WatchKind
-from blixard.model.restore_pause import DeclareLost
+from blixard.model.restore_pause import DeclareLost, PrepareRestoredState
 from blixard.model.schedule import BackupScheduleSpec, DropSchedule, PutSchedule
 from blixard.model.tenant import SHARED
 from blixard.model.vm_recovery import DeleteOldDisk
@@ -90,9 +90,10 @@ INTERNAL = {
     "device_users_by_node",
     "results for retries": "results result_order result_window_ms evicted_ms forgotten_age_ms",
     "identity and counters": "cluster_id level clock_ms age_ms last_network_number",
+    "disaster recovery": "incarnation restore_unacknowledged_by",
 }
 """The fields that are not tables of resources."""
-CLUSTER_COMMANDS = (c.RemoveMember, c.UncordonNode, DeclareLost)
+CLUSTER_COMMANDS = (c.RemoveMember, c.UncordonNode, DeclareLost, PrepareRestoredState)
 """These commands act on a node, and change the records of several tenants as a side effect."""
 
 

@@ -39,6 +39,7 @@ from blixard.state import audit, codec
 from blixard.state.apply import UnknownLevel
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import force_new_cluster
+from blixard.state.nodes.incarnations import next_incarnation
 from blixard.state.nodes.state_backup import HEADER, unpack
 from blixard.state.nodes.state_restore import restored
 
@@ -240,7 +241,7 @@ def _prepare(
 ) -> PreparedRecovery:
     # Derive the incarnation from the time. If two nodes are both recovered by mistake, they get
     # different incarnations and so refuse each other's connections.
-    incarnation = max(identity.incarnation + 1, now_ms // 1000)
+    incarnation = next_incarnation(max(identity.incarnation, state.incarnation), now_ms)
     return PreparedRecovery(
         data_dir=Path(settings.node.data_dir),
         audit_log=audit_log,

@@ -85,7 +85,12 @@ from blixard.model.replicated.stored_spec import (
     stored_rules,
     stored_spec,
 )
-from blixard.model.restore_pause import DeclareLost, SetRestorePause
+from blixard.model.restore_pause import (
+    AcknowledgeRestore,
+    DeclareLost,
+    PrepareRestoredState,
+    SetRestorePause,
+)
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import AdvanceReplicas, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
@@ -688,6 +693,8 @@ Body = (
     | ReleaseMaintenanceLock
     | SetRestorePause
     | DeclareLost
+    | PrepareRestoredState
+    | AcknowledgeRestore
     | deleted_vms.SetVmRetention
     | deleted_vms.RetainVm
     | deleted_vms.UndeleteVm

@@ -1,6 +1,7 @@
 """Turns the state in a state backup into the first state of the restored cluster. Pure.
 
-These functions are not rules of the log. They run once, in ``blixardd --restore``.
+``blixardd --restore`` calls `restored` directly. For etcd, that function is also part of the rule
+for `PrepareRestoredState`, so a change of its result needs a new feature level.
 """
 
 from __future__ import annotations

@@ -9,10 +9,16 @@ import pytest
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL, SetRestorePause
+from blixard.model.restore_pause import (
+    INCARNATIONS_LEVEL,
+    RESTORE_PAUSE_LEVEL,
+    PrepareRestoredState,
+    SetRestorePause,
+)
 from blixard.state import codec
 from blixard.state.apply import ApplyResult, apply
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import with_level
 from blixard.state.nodes.state_backup import pack, unpack
 from blixard.state.nodes.state_restore import EPOCH_MARGIN, restored
 from blixard.state.pools.disks import disks_of
@@ -94,3 +100,18 @@ def test_rehearsal_is_isolated_for_good(backups: dict[str, ClusterState]) -> Non
         assert set(state.vms) == set(backup.vms)
         assert resume(state).outcome.code is Code.FAILED_PRECONDITION
         assert restored(unpack(pack(state))).is_rehearsal
+
+
+def test_restore_of_etcd_repeats_no_work(backups: dict[str, ClusterState]) -> None:
+    for backup in backups.values():
+        body = PrepareRestoredState(state_at_ms=backup.clock_ms)
+        command = c.Command(
+            level=INCARNATIONS_LEVEL, at_ms=backup.clock_ms + 1, proposer="n1", body=body
+        )
+        applied = apply(with_level(backup, INCARNATIONS_LEVEL), command).state
+        state = codec.decode(codec.encode(applied))
+        assert not pending_work(state)
+        assert state.restore_pause == restored(backup).restore_pause
+        assert not state.leases and not state.enrolments
+        assert state.incarnation > backup.incarnation
+        assert set(state.restore_unacknowledged_by) == set(state.members) == set(backup.members)

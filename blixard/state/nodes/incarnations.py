@@ -1,0 +1,49 @@
+"""The rules that start a new incarnation of the cluster without replacing the log."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.model.replicated import commands as c
+from blixard.model.restore_pause import AcknowledgeRestore, PrepareRestoredState
+from blixard.state.cluster import ClusterState
+from blixard.state.ha.arming import after_disaster_recovery
+from blixard.state.nodes.restore_pause import new_pause
+from blixard.state.nodes.state_restore import restored
+
+
+def next_incarnation(known: int, now_ms: int) -> int:
+    """Return an incarnation above `known`.
+
+    The time distinguishes two recoveries from the same state, which know nothing of each other.
+    """
+    return max(known + 1, now_ms // 1000)
+
+
+def prepare_restored_state(
+    state: ClusterState, command: c.Command, body: PrepareRestoredState
+) -> tuple[ClusterState, str]:
+    """Treat the state as ``blixardd --restore`` does, but keep the members.
+
+    Every node reports the same restore, possibly days after the first node. A repeated reset would
+    revoke new tokens and forget running migrations, so the later reports only pause the cluster.
+    """
+    state = replace(state, restore_pause=state.restore_pause or new_pause(state, body.state_at_ms))
+    if command.proposer in state.restore_unacknowledged_by:
+        return state, ""
+    state = replace(
+        after_disaster_recovery(restored(state)),
+        enrolments=HashTrieMap(),
+        incarnation=next_incarnation(state.incarnation, command.at_ms),
+        restore_unacknowledged_by=tuple(sorted(state.members)),
+    )
+    return state, ""
+
+
+def acknowledge_restore(
+    state: ClusterState, command: c.Command, body: AcknowledgeRestore
+) -> tuple[ClusterState, str]:
+    """Let the proposer's next report count as a new restore."""
+    remaining = tuple(name for name in state.restore_unacknowledged_by if name != command.proposer)
+    return replace(state, restore_unacknowledged_by=remaining), ""
