@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from blixard.backups import marks
 from blixard.backups.cache import CacheKey
 from blixard.backups.findings import add_finding, read_findings, remove_orphaned_findings
-from blixard.backups.manifest import BackupLabel, label_of, read_label
+from blixard.backups.manifest import BackupLabel, from_stored, label_of, read_label, to_stored
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.pins import pinned_ids
 from blixard.backups.pruning import PruneResult
@@ -27,7 +27,7 @@ from blixard.backups.store_handle import OpenStore
 from blixard.backups.stores import BackupStores
 from blixard.model.backup_findings import Finding, FindingKind, verdict_of
 from blixard.model.recovery_point import PointVerdict
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.state.backup.findings import recorded_findings
 from blixard.state.cluster import ClusterState
 
@@ -207,7 +207,7 @@ def read_backups(store: OpenStore, labels: Iterable[BackupLabel]) -> BackupListi
     for label, stamp in store.directory.manifest_stamps(labels).items():
         key = CacheKey(f"summary/{label.id}/{label.uuid}", {label: stamp})
         try:
-            backups.append(_SUMMARY.decode(store.cache.get(key) or b""))
+            backups.append(from_stored(_SUMMARY.decode(store.cache.get(key) or b"")))
         except msgspec.DecodeError:  # no entry, or an entry of a later version
             uncached[label] = key
     for heads in store.directory.read_heads(list(uncached)):
@@ -217,10 +217,9 @@ def read_backups(store: OpenStore, labels: Iterable[BackupLabel]) -> BackupListi
                 unreadable[label] = f"the manifest {head}"
             else:
                 backups.append(head.backup)
-                entries.append((uncached[label], msgspec.json.encode(head.backup)))
+                entries.append((uncached[label], msgspec.json.encode(to_stored(head.backup))))
         store.cache.put(*entries)
-    backups = [replace(backup, store=store.name) for backup in backups]
-    backups.sort(key=lambda backup: (backup.created_at_ms, backup.id))
+    backups = oldest_first(replace(backup, store=store.name) for backup in backups)
     return BackupListing(tuple(backups), unreadable)
 
 

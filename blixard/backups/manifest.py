@@ -17,10 +17,12 @@ from typing import Annotated, Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from blixard.backups.cipher import Cipher
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.model.base import Value
+from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError
 from blixard.model.formats.boot_state import STATE_MAX
 from blixard.model.image import ImageFormat
@@ -49,6 +51,7 @@ An older version that shares the store would treat a body with an unknown field 
 
 _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _FILE = re.compile(rf"([a-z0-9-]{{1,63}})\.({_UUID})\.({ID_PATTERN})")
+_VERSION = re.compile(r"version:([0-9]{1,18})\.([0-9]{1,18})")
 _YEAR_9999_MS = 253_370_764_800_000
 _Hex = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
@@ -166,10 +169,29 @@ def read_label(file: str) -> BackupLabel | None:
     return None if match is None else BackupLabel(*match.groups())
 
 
+def to_stored(backup: VmBackup) -> VmBackup:
+    """Return a backup's summary with its version moved into the field `store`.
+
+    Releases up to 0.17.0 treat a head with an unknown field as damaged. They ignore `store`,
+    because each node has its own name for a store.
+    """
+    if (version := backup.version) is UNSET:
+        return backup
+    text = f"version:{version.incarnation}.{version.log_index}"
+    return replace(backup, store=text, version=UNSET)
+
+
+def from_stored(backup: VmBackup) -> VmBackup:
+    """Reverse `to_stored`."""
+    if (match := _VERSION.fullmatch(backup.store)) is None:
+        return backup
+    return replace(backup, store="", version=DataVersion(int(match[1]), int(match[2])))
+
+
 def encode_manifest(manifest: Manifest, cipher: Cipher) -> bytes:
     """Return the content of the manifest's file."""
     body = msgspec.json.encode(manifest.body) + b"\n"
-    head = ManifestHead(manifest.backup, len(body), cipher.digest(body).hex())
+    head = ManifestHead(to_stored(manifest.backup), len(body), cipher.digest(body).hex())
     line = msgspec.json.encode(head) + b"\n"
     return cipher.encrypt_manifest(cipher.digest(line).hex().encode() + b"\n" + line + body)
 
@@ -203,7 +225,7 @@ def read_head(
     numbers = (backup.size_bytes, backup.read_bytes, backup.written_bytes)
     if not 0 <= backup.created_at_ms < _YEAR_9999_MS or not all(0 <= n < 1 << 63 for n in numbers):
         raise CorruptDataError("has an invalid time or size")
-    return head
+    return replace(head, backup=from_stored(backup))
 
 
 def read_body(head: ManifestHead, data: bytes, cipher: Cipher) -> ManifestBody:

@@ -14,7 +14,7 @@ from blixard.backups.manifest import BackupLabel
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.stores import BackupStores
 from blixard.model.errors import BlixardError
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -84,7 +84,7 @@ async def search_stores(
         # Do not wait for the cancelled tasks, because they may block while they close a hung store.
         slow_stores = tuple(name for name in sorted(tasks) if tasks[name].cancel())
     return SearchResult(
-        sorted(backups, key=lambda backup: (backup.created_at_ms, backup.id)),
+        oldest_first(backups),
         sorted(unreadable),
         {name: message for name, message in errors.items() if name not in slow_stores},
         slow_stores,

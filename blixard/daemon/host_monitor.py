@@ -37,7 +37,7 @@ class HostMonitor:
     ) -> None:
         settings = node.settings
         self._node, self._browser_certificate = node, browser_certificate
-        self._stores = StoreMonitor(stores, settings.node.name)
+        self._stores = StoreMonitor(stores, settings.node.name, node.clocks.now_ms)
         self._taps = TapLoop()
         self._probes = VxlanProbeLoop(settings.node.name, lambda: node.state)
         self.awaits_probes = self._probes.is_settling

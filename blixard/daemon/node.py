@@ -24,6 +24,7 @@ from blixard.daemon.host.systemd import notify
 from blixard.daemon.telemetry.audit_writer import AuditWriter
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.daemon.telemetry.consensus_metrics import MeteredConsensus
+from blixard.model.data_version import DataVersion
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.observability.metrics import Metrics
@@ -91,6 +92,7 @@ class Node:
             before_snapshot=self.audit.flush_through,
         )
         self.consensus: Consensus = MeteredConsensus(self.engine, self.metrics)
+        self._log_incarnation = 0  # a copy, because a stopped engine has no identity
         self.registration = NodeRegistration(
             settings,
             self.engine,
@@ -131,6 +133,11 @@ class Node:
         self._not_ready_reason = reason
         notify(f"STATUS={reason or 'serving'}")
 
+    def log_position(self) -> DataVersion:
+        """Return the version for data that is captured now."""
+        incarnation = max(self._log_incarnation, self.state.incarnation)
+        return DataVersion(incarnation, self.machine.applied_index)
+
     def report_waiting(self, reason: str) -> None:
         """Report what startup is waiting for."""
         self.not_ready_reason = reason
@@ -147,6 +154,7 @@ class Node:
         self.not_ready_reason = "recovering the state"
         await in_thread(partial(open_audit_log, self.audit))
         await self.consensus.start()
+        self._log_incarnation = self.engine.identity.incarnation
         self._audit_writer.start()
 
     async def wait_for_state(self) -> None:

@@ -221,6 +221,7 @@ class NodeRuntime:
                 read_index=node.consensus.read_index,
                 propose=node.propose,
                 now_ms=node.clocks.now_ms,
+                log_position=node.log_position,
                 stores=backups,
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,

@@ -98,6 +98,7 @@ class ProblemKind(StrEnum):
     VM_RESTART_REQUIRED = "vm_restart_required"
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"
     BACKUP_STORE_UNAVAILABLE = "backup_store_unavailable"
+    BACKUP_DATED_IN_FUTURE = "backup_dated_in_future"
     BACKUP_STORE_SPACE_LOW = "backup_store_space_low"
     BACKUP_STORE_DAMAGED = "backup_store_damaged"
     BACKUP_DAMAGED = "backup_damaged"

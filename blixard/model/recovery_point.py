@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
+from blixard.model.data_version import UNVERSIONED, DataVersion, DatedVersion, consistent_times
 
 RECOVERY_POINTS_LEVEL = 21
 """Feature level from which every node can list recovery points."""
@@ -60,6 +63,7 @@ _PHRASES = {
     PointVerdict.SOURCE_DAMAGED: "was taken from a damaged disk",
     PointVerdict.DAMAGED: "is damaged",
 }
+_BACKUP_KINDS = {PointKind.BACKUP, PointKind.OFFSITE_BACKUP}
 _KIND_ORDER = {kind: position for position, kind in enumerate(PointKind)}
 
 
@@ -78,6 +82,12 @@ class RecoveryPoint(Value, frozen=True):
     reachable: bool = False
     verdict: PointVerdict = PointVerdict.UNCHECKED
     message: str = ""
+    version: DataVersion | UnsetType = UNSET
+
+    @property
+    def dated_version(self) -> DatedVersion:
+        """The sort key among the backups of one VM."""
+        return self.version or UNVERSIONED, self.at_ms
 
     @property
     def is_usable(self) -> bool:
@@ -91,20 +101,27 @@ def rank_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
     Good points precede bad points, reachable points precede unreachable points, and newer data
     precedes older data. A passed check does not outrank newer data, because most points are never
     checked. The VM's usable disks come first whatever the clocks of other nodes have recorded.
+    Among backups, the version tells which data is newer.
     """
+    by_location = sorted(points, key=lambda point: (point.store, point.node))
+    times = consistent_times(
+        point.dated_version for point in by_location if point.kind in _BACKUP_KINDS
+    )
 
     def merit(point: RecoveryPoint) -> tuple[object, ...]:
+        is_backup = point.kind in _BACKUP_KINDS
         return (
             point.verdict.is_good,
             point.reachable,
             point.verdict is not PointVerdict.DAMAGED,
             point.kind is PointKind.DISKS and point.is_usable,
-            point.at_ms,
+            times[point.dated_version] if is_backup else point.at_ms,
+            not is_backup,
+            point.dated_version,
             -_KIND_ORDER[point.kind],
             point.id,
         )
 
-    by_location = sorted(points, key=lambda point: (point.store, point.node))
     return sorted(by_location, key=merit, reverse=True)
 
 

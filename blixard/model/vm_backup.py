@@ -14,6 +14,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.data_version import UNVERSIONED, DataVersion, DatedVersion, consistent_times
 from blixard.model.drill import DrillResult
 from blixard.model.errors import invalid
 from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
@@ -68,6 +69,13 @@ class VmBackup(Value, frozen=True):
     verdict: PointVerdict | UnsetType = UNSET
     released: bool | UnsetType = UNSET
     """Set only in lists: the backup's object lock is no longer extended."""
+    version: DataVersion | UnsetType = UNSET
+    """UNSET for a backup from before DATA_VERSIONS_LEVEL."""
+
+    @property
+    def dated_version(self) -> DatedVersion:
+        """The sort key among the backups that one cluster has taken of one VM."""
+        return self.version or UNVERSIONED, self.created_at_ms
 
 
 class VmBackupStore(Value, frozen=True):
@@ -149,7 +157,23 @@ def backup_point(backup: VmBackup, *, node: str = "", is_offsite: bool = False) 
         reachable=True,
         verdict=backup.verdict or PointVerdict.UNCHECKED,
         message=backup.damage or "",
+        version=backup.version,
     )
+
+
+def oldest_first(backups: Iterable[VmBackup]) -> list[VmBackup]:
+    """Sort backups by time, but those that one cluster has taken of one VM by their versions."""
+    backups = list(backups)
+    histories: dict[tuple[str, str], list[DatedVersion]] = {}
+    for backup in backups:
+        histories.setdefault((backup.cluster_id, backup.uuid), []).append(backup.dated_version)
+    times = {origin: consistent_times(history) for origin, history in histories.items()}
+
+    def age(backup: VmBackup) -> tuple[int, DatedVersion, str]:
+        dated = backup.dated_version
+        return times[backup.cluster_id, backup.uuid][dated], dated, backup.id
+
+    return sorted(backups, key=age)
 
 
 def rank_backups(backups: Iterable[VmBackup]) -> list[VmBackup]:

@@ -28,6 +28,7 @@ from blixard.model import (
 )
 from blixard.model.balancing import SustainedLoad
 from blixard.model.base import Value
+from blixard.model.data_version import DataVersion
 from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError, Code
 from blixard.model.offsite import OffsiteResult, OffsiteRun
@@ -57,7 +58,7 @@ VALUES = sorted(
         and not item.__name__.endswith("Record")
     }
     # These are from modules with records.
-    | {DrillSchedule, OffsiteResult, OffsiteRun}
+    | {DataVersion, DrillSchedule, OffsiteResult, OffsiteRun}
     | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, SustainedLoad, Verification},
     key=lambda cls: cls.__name__,
 )

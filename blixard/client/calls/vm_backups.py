@@ -24,7 +24,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import Operation
 from blixard.model.vm import Power, Vm
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, oldest_first
 
 PAGE_SIZE = 1000
 ROUTING_SECONDS = 60.0
@@ -118,7 +118,7 @@ class VmBackupCalls(Calls):
             reply = await self._unary(request, r.ListVmBackupsReply)
             backups += reply.backups
             if not (token := reply.next_page_token):
-                return tuple(sorted(backups, key=lambda backup: (backup.created_at_ms, backup.id)))
+                return tuple(oldest_first(backups))
 
     async def list_recovery_points(
         self, name: str, *, node: str = "", timeout_seconds: int = 0

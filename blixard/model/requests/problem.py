@@ -48,6 +48,8 @@ class StoreCondition(Value, frozen=True):
     error: str = ""
     free_bytes: int = 0
     size_bytes: int = 0
+    future_backups: int = 0
+    """The number of backups that are dated in the future."""
 
     @property
     def is_low(self) -> bool:

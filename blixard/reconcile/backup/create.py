@@ -8,7 +8,7 @@ A checkpoint is a point in time of a VM's disks, from which a dirty bitmap track
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 import structlog
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -36,6 +36,7 @@ from blixard.hypervisor.host.layout import volume_uuid
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.backup_findings import Finding, verdict_of
+from blixard.model.data_version import DATA_VERSIONS_LEVEL, UNVERSIONED, DataVersion, version_after
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
@@ -43,7 +44,7 @@ from blixard.model.replicated.records import EMPTY_BASE, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import VmState
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.activities import node_activities, vm_activities
@@ -175,6 +176,7 @@ class _CheckpointState(NamedTuple):
 
     vm: VmRecord
     at_ms: int
+    log_position: DataVersion
     checkpoint: str
     quiesced: bool
     boot_state: BootState
@@ -192,11 +194,10 @@ class _BackupJob:
 
     async def run(self, backup_id: str, schedule: str, *, full: bool) -> BackupResult:
         handle = self._handle
-        existing, last = await handle.run(
-            partial(_find_previous, uuid=self._uuid, backup_id=backup_id)
-        )
-        if existing is not None:
-            return BackupResult(existing)
+        recent = await handle.run(partial(_recent_backups, uuid=self._uuid, backup_id=backup_id))
+        if existing := [backup for backup in recent if backup.id == backup_id]:
+            return BackupResult(existing[0])
+        last = await handle.run(partial(_newest_readable_body, backups=recent))
         vm = await self._wait_until_settled()
         await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         if full:
@@ -215,6 +216,7 @@ class _BackupJob:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(captured, backup_id, schedule)
+        backup = replace(backup, version=self._version(captured, recent))
         doubts = await self._record_source(captured, backup)
         backup = await handle.run(
             partial(self._publish, backup=backup, captured=captured, image=image)
@@ -361,6 +363,7 @@ class _BackupJob:
     async def _read_checkpoint(self, export: CheckpointExport) -> _CheckpointState | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
+        position = self._ports.log_position()
         volume_readers = {volume_uuid(path): reader for path, reader in export.volumes.items()}
         require_recorded_volumes(state, vm, volume_readers.keys())
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
@@ -379,7 +382,7 @@ class _BackupJob:
         if any(disk.dirty_lists for disk in self._disks.values()):
             return None
         return _CheckpointState(
-            vm, at_ms, export.checkpoint, export.quiesced, export.boot_state, volumes
+            vm, at_ms, position, export.checkpoint, export.quiesced, export.boot_state, volumes
         )
 
     async def _copy_dirty(self, readers: dict[str, DiskReader], export: CheckpointExport) -> None:
@@ -407,6 +410,16 @@ class _BackupJob:
     def _add_progress(self, read_bytes: int) -> None:
         self._read_bytes += read_bytes
         self._progress(self._read_bytes, self._total_bytes)
+
+    def _version(
+        self, captured: _CheckpointState, recent: Sequence[VmBackup]
+    ) -> DataVersion | UnsetType:
+        state = self._ports.state()
+        if state.level < DATA_VERSIONS_LEVEL:  # An older node may take the VM's next backup.
+            return UNSET
+        own = (backup for backup in recent if backup.cluster_id == state.cluster_id)
+        previous = max((backup.version or UNVERSIONED for backup in own), default=UNVERSIONED)
+        return version_after(previous, captured.log_position)
 
     def _summary(self, captured: _CheckpointState, backup_id: str, schedule: str) -> VmBackup:
         vm = captured.vm
@@ -468,13 +481,8 @@ class _BackupJob:
         return backup
 
 
-def _find_previous(
-    store: OpenStore, uuid: str, backup_id: str
-) -> tuple[VmBackup | None, ManifestBody | None]:
-    """Return (backup, None) if the store has a backup with `backup_id`. Blocking.
-
-    Otherwise return (None, the VM's newest readable manifest), or (None, None) if there is none.
-    """
+def _recent_backups(store: OpenStore, uuid: str, backup_id: str) -> list[VmBackup]:
+    """Return the VM's last few backups, and any backup with `backup_id`, oldest first. Blocking."""
     directory = store.directory
     heads: list[VmBackup] = []
     for label in reversed(directory.labels(uuid)):
@@ -483,12 +491,14 @@ def _find_previous(
         if len(heads) < 8 or label.id == backup_id:
             with suppress(CorruptDataError, FileNotFoundError):
                 heads.append(directory.read_head(label).backup)
-    if existing := [head for head in heads if head.id == backup_id]:
-        return existing[0], None
-    for backup in sorted(heads, key=lambda head: -head.created_at_ms):
+    return oldest_first(heads)
+
+
+def _newest_readable_body(store: OpenStore, backups: Sequence[VmBackup]) -> ManifestBody | None:
+    for backup in reversed(backups):
         with suppress(CorruptDataError, FileNotFoundError):
-            return None, directory.read_manifest(manifest.label_of(backup)).body
-    return None, None
+            return store.directory.read_manifest(manifest.label_of(backup)).body
+    return None
 
 
 def _enable_reuse_verification(store: OpenStore) -> None:

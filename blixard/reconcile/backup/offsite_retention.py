@@ -13,6 +13,7 @@ from blixard.backups.offsite.bucket import BucketWriter
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
 from blixard.model.backup_findings import Finding, verdict_of
+from blixard.model.data_version import UNVERSIONED, DataVersion
 from blixard.model.schedule import Retention
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup.offsite import retained_ids, time_of
@@ -26,6 +27,7 @@ class BackupOrigin(NamedTuple):
     cluster_id: str
     at_ms: int
     written_bytes: int
+    version: DataVersion
 
 
 class BucketRetention:
@@ -133,6 +135,11 @@ class BucketRetention:
                 {label.id for label in group if label in damaged or label in self.unreadable},
                 self._times_of_ties(group),
                 verdicts={label.id: verdict_of(self._findings.get(label, ())) for label in group},
+                versions={
+                    label.id: self._origins[label].version
+                    for label in group
+                    if label in self._origins
+                },
                 awaits_drill=awaits_drill(state, uuid),
             )
             retained.update(label for label in group if label.id in ids)
@@ -152,7 +159,12 @@ class BucketRetention:
         return set(listing.unreadable)
 
     def _add_origin(self, backup: VmBackup) -> None:
-        origin = BackupOrigin(backup.cluster_id, backup.created_at_ms, backup.written_bytes)
+        origin = BackupOrigin(
+            backup.cluster_id,
+            backup.created_at_ms,
+            backup.written_bytes,
+            backup.version or UNVERSIONED,
+        )
         self._origins[label_of(backup)] = origin
 
     def _add(self, label: BackupLabel, findings: Iterable[Finding]) -> None:

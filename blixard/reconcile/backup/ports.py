@@ -9,6 +9,7 @@ from typing import Protocol
 from blixard.aiokit.watermark import Watch
 from blixard.backups.stores import BackupStores
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
+from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError
 from blixard.model.offsite import OffsiteCopyRecord
 from blixard.model.replicated.commands import Body
@@ -36,6 +37,7 @@ class BackupPorts:
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     now_ms: Callable[[], int]
+    log_position: Callable[[], DataVersion]
     stores: BackupStores
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]

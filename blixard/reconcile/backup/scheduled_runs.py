@@ -17,6 +17,7 @@ from blixard.backups.store_handle import OpenStore
 from blixard.backups.verifying import DamageAssessor
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
+from blixard.model.data_version import UNVERSIONED, version_after
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointVerdict
 from blixard.model.replicated.backup_commands import NoteVmBackups
@@ -177,7 +178,7 @@ async def apply_retention(
 
 def _summary(backup: VmBackup, *, is_intact: bool = True) -> BackupSummary:
     verdict = (backup.verdict or PointVerdict.UNCHECKED) if is_intact else PointVerdict.DAMAGED
-    return BackupSummary(backup.id, backup.created_at_ms, verdict)
+    return BackupSummary(backup.id, backup.created_at_ms, verdict, backup.version or UNVERSIONED)
 
 
 def _expiring_backup_ids(
@@ -203,7 +204,9 @@ def _expiring_backup_ids(
         zone=zone,
         awaits_drill=awaits_drill(ports.state(), vm.uuid),
     )
-    after = select([*summaries, BackupSummary("new", now_ms)])
+    highest = max((summary.version for summary in summaries), default=UNVERSIONED)
+    version = version_after(highest, ports.log_position())
+    after = select([*summaries, BackupSummary("new", now_ms, version=version)])
     counted = {
         key for key, rules in after.items() if set(rules) - {LAST_GOOD, LAST_DRILLED, DAMAGED}
     }

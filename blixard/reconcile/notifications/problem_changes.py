@@ -27,6 +27,7 @@ _OBSERVED_KINDS = frozenset(
     {
         ProblemKind.CERTIFICATE_EXPIRING,
         ProblemKind.BACKUP_DAMAGED,
+        ProblemKind.BACKUP_DATED_IN_FUTURE,
         ProblemKind.BACKUP_KEY_UNUSABLE,
         ProblemKind.BACKUP_STORE_UNAVAILABLE,
         ProblemKind.BACKUP_STORE_SPACE_LOW,

@@ -8,7 +8,10 @@ All functions take the backups that match the requested name, oldest first, with
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point, rank_backups
@@ -88,6 +91,18 @@ def is_in_history_of(vm: VmRecord, cluster_id: str, backup: VmBackup) -> bool:
     """
     is_inherited = backup.created_at_ms < vm.created_at_ms
     return backup.uuid == vm.uuid and (backup.cluster_id == cluster_id or is_inherited)
+
+
+def history_of(vm: VmRecord, cluster_id: str, backups: Iterable[VmBackup]) -> list[VmBackup]:
+    """Return the backups for which `is_in_history_of` holds, with comparable versions.
+
+    A backup from another cluster loses its version, and so precedes the backups of this cluster.
+    """
+    return [
+        backup if backup.cluster_id == cluster_id else replace(backup, version=UNSET)
+        for backup in backups
+        if is_in_history_of(vm, cluster_id, backup)
+    ]
 
 
 def describe_origin(backup: VmBackup, cluster_id: str) -> str:

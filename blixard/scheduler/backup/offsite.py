@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime
 
+from blixard.model.data_version import UNVERSIONED, DataVersion
 from blixard.model.offsite import OffsiteCopy, OffsiteCopyRecord, OffsiteState
 from blixard.model.recovery_point import PointVerdict
 from blixard.model.schedule import Retention
@@ -96,6 +97,7 @@ def retained_ids(
     exact_ms: Mapping[str, int] | None = None,
     *,
     verdicts: Mapping[str, PointVerdict] | None = None,
+    versions: Mapping[str, DataVersion] | None = None,
     awaits_drill: bool = False,
 ) -> set[str]:
     """Return the backups of one VM, or of one cluster's state, that a bucket keeps.
@@ -106,7 +108,12 @@ def retained_ids(
     times = exact_ms or {}
     known = {**(verdicts or {}), **dict.fromkeys(damaged, PointVerdict.DAMAGED)}
     summaries = [
-        BackupSummary(id_, times.get(id_) or time_of(id_), known.get(id_, PointVerdict.UNCHECKED))
+        BackupSummary(
+            id_,
+            times.get(id_) or time_of(id_),
+            known.get(id_, PointVerdict.UNCHECKED),
+            (versions or {}).get(id_, UNVERSIONED),
+        )
         for id_ in ids
     ]
     return set(select_retained(summaries, keep, now_ms, UTC, awaits_drill=awaits_drill))

@@ -12,6 +12,7 @@ from datetime import date, datetime, tzinfo
 from typing import NamedTuple
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS
+from blixard.model.data_version import UNVERSIONED, DataVersion, DatedVersion
 from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
 from blixard.model.schedule import Retention
 
@@ -20,6 +21,7 @@ LAST_GOOD, LAST_DRILLED, DAMAGED = "last good", "last passed drill", "damaged"
 LIVE_RESTORE = "live restore"
 """Keeps a backup on which a VM is running."""
 
+_BEFORE_ALL: DatedVersion = (UNVERSIONED, 0)
 _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
     "daily": lambda day: day,
     "weekly": lambda day: day.isocalendar()[:2],
@@ -33,6 +35,12 @@ class BackupSummary(NamedTuple):
     id: str
     at_ms: int
     verdict: PointVerdict = PointVerdict.UNCHECKED
+    version: DataVersion = UNVERSIONED
+
+    @property
+    def dated_version(self) -> DatedVersion:
+        """The sort key among the backups of one VM."""
+        return self.version, self.at_ms
 
     @property
     def is_intact(self) -> bool:
@@ -56,19 +64,23 @@ def select_retained(
 
     :param awaits_drill: whether the VM's new backups are in doubt until a drill has passed.
     """
-    newest_first = sorted(backups, key=lambda backup: (backup.at_ms, backup.id), reverse=True)
+    newest_first = sorted(
+        backups, key=lambda backup: (backup.dated_version, backup.id), reverse=True
+    )
     if keep == Retention():
         return {backup.id: ("all are kept",) for backup in newest_first}
     future = [backup for backup in newest_first if backup.at_ms > now_ms + CLOCKS_DIFFER_MS]
-    past = newest_first[len(future) :]
+    past = [backup for backup in newest_first if backup.at_ms <= now_ms + CLOCKS_DIFFER_MS]
     intact = [backup for backup in past if backup.is_intact]
     retained: dict[str, tuple[str, ...]] = {
         backup.id: ("dated in the future",) for backup in future
     }
     retained |= {backup.id: ("last",) for backup in intact[: keep.last]}
     points = rank_points(
-        RecoveryPoint(PointKind.BACKUP, id_, at_ms=at_ms, reachable=True, verdict=verdict)
-        for id_, at_ms, verdict in intact
+        RecoveryPoint(
+            PointKind.BACKUP, id_, at_ms=at_ms, reachable=True, verdict=verdict, version=version
+        )
+        for id_, at_ms, verdict, version in intact
     )
     for rule, period_of in _PERIODS.items():
         best: dict[Hashable, RecoveryPoint] = {}
@@ -79,16 +91,20 @@ def select_retained(
             retained[point.id] = (*retained.get(point.id, ()), rule)
     if intact:
         retained.setdefault(intact[0].id, ("newest",))
+        # The versions are wrong instead of the dates if the log was rolled back unnoticed.
+        retained.setdefault(max(intact, key=lambda backup: backup.at_ms).id, ("latest date",))
     # A damaged backup may be partly recoverable, so keep it if it is newer than the oldest intact
     # backup that is kept.
-    oldest_ms = min((backup.at_ms for backup in intact if backup.id in retained), default=0)
+    oldest = min(
+        (backup.dated_version for backup in intact if backup.id in retained), default=_BEFORE_ALL
+    )
     return (
         _safeguards(points, awaits_drill=awaits_drill)
         | retained
         | {
             backup.id: (DAMAGED,)
             for backup in past
-            if not backup.is_intact and backup.at_ms > oldest_ms
+            if not backup.is_intact and backup.dated_version > oldest
         }
     )
 
@@ -101,12 +117,16 @@ def _safeguards(
     if ranked and ranked[0].is_usable:
         kept[ranked[0].id] = (LAST_GOOD,)
     drilled = next((point for point in ranked if point.verdict is PointVerdict.DRILL_PASSED), None)
-    bad_ms = max((point.at_ms for point in ranked if not point.is_usable), default=0)
-    if drilled is not None and (awaits_drill or bad_ms > drilled.at_ms):
+    newest_bad = max(
+        (point.dated_version for point in ranked if not point.is_usable), default=_BEFORE_ALL
+    )
+    if drilled is not None and (awaits_drill or newest_bad > drilled.dated_version):
         kept[drilled.id] = (LAST_DRILLED,)
     elif awaits_drill:
         # Retention runs before a new backup's drill, while that backup still counts as good.
-        earlier = (point for point in ranked if point.is_usable and point.at_ms < bad_ms)
+        earlier = (
+            point for point in ranked if point.is_usable and point.dated_version < newest_bad
+        )
         if (fallback := next(earlier, None)) is not None:
             kept[fallback.id] = (LAST_GOOD,)
     return kept

@@ -9,7 +9,7 @@ from blixard.model.base import Value
 from blixard.model.recovery_point import RecoveryPoint, best_point, describe_point
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point
-from blixard.scheduler.backup.choice import is_in_history_of
+from blixard.scheduler.backup.choice import history_of
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of
 
@@ -47,7 +47,7 @@ def forecast(
         by_uuid[backup.uuid].append(backup)
     forecasts = []
     for vm in sorted(state.vms_sorted(), key=lambda vm: vm.spec.autostart_order):
-        own = [b for b in by_uuid.pop(vm.uuid, ()) if is_in_history_of(vm, state.cluster_id, b)]
+        own = history_of(vm, state.cluster_id, by_uuid.pop(vm.uuid, ()))
         if not (vm.deleting or vm.drill):
             point = best_of(own)
             forecasts.append(VmForecast(vm.name, _loss(state, vm, own, point, lost_pools), point))

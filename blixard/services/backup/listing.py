@@ -13,7 +13,7 @@ from blixard.backups.catalog import (
 )
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.scheduler.backup import choice
 from blixard.services.backup.access import (
     VmBackupKey,
@@ -48,7 +48,7 @@ async def list_vm_backups(
     vm = state.vm(request.name)
     source = vm if vm and request.tenant in {"", vm.owner} else None
     candidates = choice.candidates_for_replacement(
-        backups if request.name else (), state.cluster_id, source, None
+        oldest_first(backups) if request.name else (), state.cluster_id, source, None
     )
     best = choice.best_backup(candidates)
     best_id = "" if best is None or choice.needs_explicit_id(best) else best.id

@@ -44,6 +44,21 @@ def low_space(facts: Facts) -> Iterator[Problem]:
         )
 
 
+def future_dates(facts: Facts) -> Iterator[Problem]:
+    """Report each store with backups that are dated in the future."""
+    for store, counts in _findings(facts, lambda found: str(found.future_backups or "")).items():
+        node = min(counts)
+        yield Problem(
+            kind=ProblemKind.BACKUP_DATED_IN_FUTURE,
+            subject=f"store/{store}",
+            summary=f"store {store} has backups that are dated in the future: {counts[node]}",
+            detail="retention keeps such a backup until its date",
+            remedy=f"check the clock of {node}. If it is right, find those backups with "
+            f"'blixard vm backup list --store {store} --node {node}', back up their VMs again, "
+            "and then delete the misdated backups",
+        )
+
+
 def damaged_packs(facts: Facts) -> Iterator[Problem]:
     """Report each store with damage that affects no backup."""
     observations = sorted(facts.observations.items())

@@ -98,6 +98,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     backups.unusable_keys,
     backup_stores.unavailable,
     backup_stores.low_space,
+    backup_stores.future_dates,
     backup_stores.damaged_packs,
     backups.damaged,
     backups.failing_schedules,

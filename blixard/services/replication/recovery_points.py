@@ -21,7 +21,7 @@ from blixard.model.recovery_point import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point
-from blixard.scheduler.backup.choice import is_in_history_of
+from blixard.scheduler.backup.choice import history_of
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import current_vm
 from blixard.services.replication.disk_checks import lost_disks
@@ -117,8 +117,7 @@ async def search_backups(
 
 def backups_of(node_ctx: NodeContext, vm: VmRecord, backups: Iterable[VmBackup]) -> list[VmBackup]:
     """Return the backups that hold earlier states of this VM."""
-    cluster_id = node_ctx.state.cluster_id
-    return [backup for backup in backups if is_in_history_of(vm, cluster_id, backup)]
+    return history_of(vm, node_ctx.state.cluster_id, backups)
 
 
 def _backup_points(node_ctx: NodeContext, backups: Iterable[VmBackup]) -> list[RecoveryPoint]:
