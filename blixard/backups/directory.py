@@ -6,6 +6,7 @@
     backups/NAME.UUID.ID     a manifest, written after all packs that it needs
     packs/ab/ab12...-000000  a pack
     findings/                the results of checks; see `blixard.backups.findings`
+    incarnations/            the claims of recovered clusters; see `blixard.backups.claims`
     work/                    leases, marks and scrub progress; a copy of the store may omit it
 
 A manifest describes one backup, and a pack holds chunks of backup data. Files outside `work` are

@@ -33,7 +33,9 @@ class StoreMonitor:
         await asyncio.sleep(FIRST_CHECK_SECONDS)
         while True:
             found = self.conditions[name] = await self._check(name)
-            needs_attention = found.error or found.is_low or found.future_backups
+            needs_attention = (
+                found.error or found.is_low or found.future_backups or found.newer_incarnation
+            )
             await asyncio.sleep(RECHECK_SECONDS if needs_attention else CHECK_SECONDS)
 
     async def _check(self, name: str) -> StoreCondition:
@@ -52,5 +54,9 @@ class StoreMonitor:
         names = store.directory.manifest_names()
         future = [name for name in names if start_second(name) > limit and read_label(name)]
         return StoreCondition(
-            name=store.name, free_bytes=free, size_bytes=size, future_backups=len(future)
+            name=store.name,
+            free_bytes=free,
+            size_bytes=size,
+            future_backups=len(future),
+            newer_incarnation=store.newer_incarnation,
         )

@@ -27,6 +27,7 @@ from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
 from blixard.backups.cache import StoreCache
 from blixard.backups.chunks import ChunkStore, Publisher
+from blixard.backups.claims import Claim, claim_store
 from blixard.backups.directory import MOUNT_ADVICE, StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
@@ -63,6 +64,7 @@ class OpenStore:
     :param key_path: the key file of an encrypted store. Each job reads the file again, so a key
         that is installed later needs no restart.
     :param node: the node's name, for error messages; '' outside a daemon.
+    :param claim: the cluster's incarnation, which opening the directory records in the store.
     """
 
     _missing_store_advice = MOUNT_ADVICE
@@ -76,8 +78,12 @@ class OpenStore:
         held_leases: set[str],
         key_path: Path | None,
         node: str = "",
+        *,
+        claim: Claim | None = None,
     ) -> None:
-        self._node = node
+        self._node, self._claim = node, claim
+        self.newer_incarnation = 0
+        """The incarnation whose claim makes the store read-only, or 0. Set by `directory`."""
         self.name, self.path, self.index_path = name, path, index_path
         self._owner, self._held_leases, self.key_path = owner, held_leases, key_path
         self.lease: Lease | None = None
@@ -100,7 +106,7 @@ class OpenStore:
         if self._directory is None:
             with self._node_in_errors():
                 cipher = load_cipher(self.key_path)
-                self._directory = StoreDirectory(
+                directory = StoreDirectory(
                     self.name,
                     self.path,
                     self.heartbeat_or_abort,
@@ -109,6 +115,10 @@ class OpenStore:
                 )
             self.timeout = STEP_TIMEOUT_SECONDS
             self.key_error = ""
+            if self._claim is not None:
+                self.newer_incarnation = claim_store(directory, self._claim)
+                self.path.connection.is_read_only |= bool(self.newer_incarnation)
+            self._directory = directory
         return self._directory
 
     @property
@@ -303,7 +313,9 @@ class StoreHandle:
 
     def _translate_error(self, error: Exception) -> Exception:
         store = self._store
-        if isinstance(error, OSError):
+        if isinstance(error, ReadOnlyError) and store.newer_incarnation:
+            translated = _superseded_error(store.name, store.newer_incarnation)
+        elif isinstance(error, OSError):
             translated = _file_system_error(store.name, store.path, error)
         elif isinstance(error, sqlite3.Error):
             was_discarded = store.discard_index(error)
@@ -322,6 +334,15 @@ class StoreHandle:
 def unresponsive_error(name: str, path: Path | StorePath) -> BlixardError:
     """Return the error for a store that hangs."""
     message = f"backup store {name} ({path}) is not responding: check its mount and its server"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
+
+
+def _superseded_error(name: str, incarnation: int) -> BlixardError:
+    message = (
+        f"backup store {name} is read-only, because this cluster was recovered on other hosts, "
+        f"whose newer incarnation {incarnation} uses the store: see 'A former site returns' in "
+        "docs/operations/disaster-recovery.md"
+    )
     return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 
 

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.backups.claims import Claim
 from blixard.backups.health import StoreHealth, read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
@@ -48,6 +49,7 @@ class BackupStores:
     :param on_failure: called on an unexpected exception in a background task.
     :param node: the node's name, for error messages.
     :param is_read_only: returns whether every write to a store or a bucket must be refused.
+    :param claim: returns the cluster's incarnation. A read-only node claims no store.
     """
 
     def __init__(
@@ -62,8 +64,9 @@ class BackupStores:
         node: str = "",
         buckets: Mapping[str, Path] | None = None,
         is_read_only: Callable[[], bool] = lambda: False,
+        claim: Callable[[], Claim | None] = lambda: None,
     ) -> None:
-        self.is_read_only = is_read_only
+        self.is_read_only, self._claim = is_read_only, claim
         self.buckets = buckets or {}
         self.paths, self.keys, self.old_keys = paths, keys, old_keys
         self._indexes, self._owner, self._node = indexes, owner, node
@@ -146,6 +149,7 @@ class BackupStores:
             self._held_leases,
             self.keys.get(name),
             self._node,
+            claim=None if self.is_read_only() else self._claim(),
         )
         handle = StoreHandle(store)
         handles[handle] = mounts
@@ -170,6 +174,15 @@ class BackupStores:
         """
         async with self.open_store(name) as handle:
             return await handle.run(lambda store: store.initialise())
+
+    async def newer_incarnation(self, name: str) -> int:
+        """Return the incarnation whose claim makes the store read-only, or 0.
+
+        :raises BlixardError: if the store is unknown, or cannot be read.
+        """
+        async with self.open_store(name) as handle:
+            await handle.run(lambda store: store.directory)
+            return await handle.run(lambda store: store.newer_incarnation)
 
     async def describe(self, name: str) -> VmBackupStore:
         """Return a store's status. Write access to a directory is tested by creating a lease."""

@@ -162,7 +162,7 @@ class NodeRuntime:
             confirm=partial(nodes_with_intact_replica, peers.call_peer),
         )
         image_replicas = ImageReplicas(replica_ports)
-        backups = make_backup_stores(settings, state, on_failure)
+        backups = make_backup_stores(settings, state, node.log_position, on_failure)
         self._cleanup.push_async_callback(backups.close)
         self._host_monitor = HostMonitor(node, backups, browser_certificate)
         usage_ports = UsagePorts(

@@ -99,6 +99,7 @@ class ProblemKind(StrEnum):
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"
     BACKUP_STORE_UNAVAILABLE = "backup_store_unavailable"
     BACKUP_DATED_IN_FUTURE = "backup_dated_in_future"
+    BACKUP_STORE_TAKEN_OVER = "backup_store_taken_over"
     BACKUP_STORE_SPACE_LOW = "backup_store_space_low"
     BACKUP_STORE_DAMAGED = "backup_store_damaged"
     BACKUP_DAMAGED = "backup_damaged"

@@ -47,6 +47,12 @@ class AcknowledgeRestore(Value, frozen=True, tag="acknowledge_restore"):
     """States that the proposer will not report the latest restore of the log again."""
 
 
+class RaiseIncarnation(Value, frozen=True, tag="raise_incarnation"):
+    """Makes this site newer than the incarnation `above`, which has claimed a backup store."""
+
+    above: int
+
+
 class DeclareLost(Value, frozen=True, tag="declare_lost"):
     """Gives up nodes and pools of the restored state, and keeps the records of their disks."""
 

@@ -57,6 +57,7 @@ from blixard.model.restore_pause import (
     AcknowledgeRestore,
     DeclareLost,
     PrepareRestoredState,
+    RaiseIncarnation,
     SetRestorePause,
 )
 from blixard.model.standby import (
@@ -186,6 +187,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
         incarnations.prepare_restored_state, "cluster/recovery", level=INCARNATIONS_LEVEL
     ),
     AcknowledgeRestore: CommandSpec(incarnations.acknowledge_restore, "", level=INCARNATIONS_LEVEL),
+    RaiseIncarnation: CommandSpec(
+        incarnations.raise_incarnation, "cluster/recovery", level=INCARNATIONS_LEVEL
+    ),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,
         "cluster/recovery",

@@ -16,6 +16,7 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call
 from blixard.services.registry import check_feature_levels
+from blixard.services.validation.version_gate import check_levels
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.vm.backups import expect_error, init, limit_backups, store_path
 
@@ -60,6 +61,8 @@ async def test_an_encrypted_store_waits_for_all_members(
     await node.start()
     try:
         assert "feature level 18" in (await expect_error(init(node))).message
+        with pytest.raises(BlixardError, match="feature level 22"):
+            check_levels(node.state, r.InitVmBackupStoreRequest(take_over=True), 1)
         assert not store_path(node).exists()
     finally:
         await node.stop()

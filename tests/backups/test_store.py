@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from blixard.backups import contents, directory, lease, manifest, packs
 from blixard.backups.cipher import PLAIN
+from blixard.backups.claims import Claim, claim_store
 from blixard.backups.keys import create_key
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
@@ -332,3 +333,19 @@ def test_newer_format_is_refused_and_unchanged(shared: SharedStore) -> None:
     shutil.rmtree(shared.path)
     with pytest.raises(FileNotFoundError):
         directory.initialise(shared.open_store().path / "below" / "a mount", shared.cipher)
+
+
+def test_only_a_valid_claim_of_the_same_cluster_counts(shared: SharedStore) -> None:
+    files = shared.open_store().directory
+    assert claim_store(files, Claim("a", 5)) == 0
+    (shared.path / "incarnations" / f"a.9.{'0' * 32}").touch()
+    claims = [Claim("a", 4), Claim("a", 5), Claim("b", 1), Claim("a", 6), Claim("a", 5)]
+    assert [claim_store(files, claim) for claim in claims] == [5, 0, 0, 0, 6]
+
+
+def test_claim_needs_a_cluster_and_write_access(shared: SharedStore) -> None:
+    files = shared.open_store().directory
+    assert claim_store(files, Claim("", 5)) == 0
+    files.path.connection.is_read_only = True
+    assert claim_store(files, Claim("a", 5)) == 0
+    assert not (shared.path / "incarnations").exists()

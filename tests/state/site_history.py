@@ -8,6 +8,7 @@ from blixard.model.restore_pause import (
     AcknowledgeRestore,
     DeclareLost,
     PrepareRestoredState,
+    RaiseIncarnation,
     SetRestorePause,
 )
 from blixard.state.nodes.site_losses import absent_nodes
@@ -28,3 +29,4 @@ def append_site_commands(entries: list[bytes]) -> None:
         log.accept(PrepareRestoredState(state_at_ms=log.state.clock_ms))
     log.accept(AcknowledgeRestore())
     log.accept(SetRestorePause(paused=False))
+    log.accept(RaiseIncarnation(above=log.state.incarnation + 7))

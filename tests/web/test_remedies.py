@@ -24,6 +24,7 @@ LABELS = """async (texts) => {
 }"""
 WITHOUT_BUTTON = {
     r"(vm|volume) update ": "one of several steps around a restore",
+    r"vm backup init \S+ --take-over": "the usual remedy is to shut the site down instead",
 }
 
 

@@ -52,7 +52,7 @@ class Connection:
     """
 
     def __init__(self, stream: socket.socket, *, is_read_only: bool = False) -> None:
-        self._stream, self._is_read_only = stream, is_read_only
+        self._stream, self.is_read_only = stream, is_read_only
         self.on_progress: Callable[[], None] = lambda: None
         """Called while a long operation makes progress. May raise to end the connection."""
 
@@ -60,7 +60,7 @@ class Connection:
         self, request: Request, payload: Sequence[bytes | bytearray] = ()
     ) -> tuple[Reply, list[bytes]]:
         """Send a request; return the reply and the data of each range that was read."""
-        if self._is_read_only and request.operation not in _READS:
+        if self.is_read_only and request.operation not in _READS:
             raise ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
         protocol.send(self._stream, request, payload)
         reply, payload_bytes = protocol.receive_reply(self._stream)

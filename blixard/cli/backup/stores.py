@@ -74,6 +74,12 @@ async def init(
         ),
     ] = "",
     node: StoreNode = "",
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over", help="Take the stores back from a recovered site that is abandoned."
+        ),
+    ] = False,
 ) -> None:
     """Initialize a directory or a bucket as a backup store.
 
@@ -84,13 +90,15 @@ async def init(
     Examples:
         blixard vm backup init nas
     """
-    reply = await session.client.init_vm_backup_store(store, node=node)
+    reply = await session.client.init_vm_backup_store(store, node=node, take_over=take_over)
     if (backup_store := reply.store) is None or backup_store.problem:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             backup_store.problem if backup_store else "the directory is not a backup store",
         )
     done = "is initialized as a backup store" if reply.changed else "is already a backup store"
+    if take_over and reply.changed:
+        done = "is now a backup store of this site"
     key = f"encrypted with key {backup_store.key_id}" if backup_store.encrypted else "not encrypted"
     free = "" if backup_store.is_bucket else f", with {format_bytes(backup_store.free_bytes)} free"
     session.show_result(reply, f"{backup_store.name} ({backup_store.path}) {done}{free} ({key})")

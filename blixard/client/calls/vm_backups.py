@@ -373,8 +373,11 @@ class VmBackupCalls(Calls):
         return await self._unary(request, r.ListVmBackupStoresReply)
 
     async def init_vm_backup_store(
-        self, store: str = "", *, node: str = ""
+        self, store: str = "", *, node: str = "", take_over: bool = False
     ) -> r.InitVmBackupStoreReply:
-        """Initialize a configured directory as a backup store, unless it already is one."""
-        request = r.InitVmBackupStoreRequest(store=store, node=node)
+        """Initialize a configured directory as a backup store, unless it already is one.
+
+        :param take_over: take the stores and buckets back from a recovered site of this cluster.
+        """
+        request = r.InitVmBackupStoreRequest(store=store, node=node, take_over=take_over)
         return await self._unary(request, r.InitVmBackupStoreReply)

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from blixard.aiokit.supervision import spawn_restarting
+from blixard.backups.claims import Claim
 from blixard.backups.scrub import Scrubber
 from blixard.backups.stores import BackupStores
 from blixard.config.settings import Settings
+from blixard.model.data_version import DataVersion
 from blixard.model.volume import MIB
 from blixard.observability.metrics import Metrics
 from blixard.scheduler.backup.offsite import offsite_status
@@ -19,6 +21,7 @@ from blixard.state.cluster import ClusterState
 def make_backup_stores(
     settings: Settings,
     state: Callable[[], ClusterState],
+    log_position: Callable[[], DataVersion],
     on_failure: Callable[[BaseException], None],
 ) -> BackupStores:
     """Build the store objects without any I/O, so that a hung mount cannot block startup."""
@@ -32,6 +35,7 @@ def make_backup_stores(
         node=settings.node.name,
         old_keys=[Path(path) for path in settings.backup.old_keys],
         is_read_only=lambda: settings.backup.read_only or state().is_rehearsal,
+        claim=lambda: Claim(state().cluster_id, log_position().incarnation),
     )
 
 

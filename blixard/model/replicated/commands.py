@@ -89,6 +89,7 @@ from blixard.model.restore_pause import (
     AcknowledgeRestore,
     DeclareLost,
     PrepareRestoredState,
+    RaiseIncarnation,
     SetRestorePause,
 )
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
@@ -695,6 +696,7 @@ Body = (
     | DeclareLost
     | PrepareRestoredState
     | AcknowledgeRestore
+    | RaiseIncarnation
     | deleted_vms.SetVmRetention
     | deleted_vms.RetainVm
     | deleted_vms.UndeleteVm

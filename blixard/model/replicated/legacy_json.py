@@ -17,6 +17,7 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"add":null,"remove":null}',
     b',"admitted_vms":[]}',
     b',"firmware_state":false}',
+    b',"take_over":false}',
     b',"release":false}',
     b',"data_lost":false}',
     b',"renew":false}',

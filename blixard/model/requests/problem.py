@@ -50,6 +50,8 @@ class StoreCondition(Value, frozen=True):
     size_bytes: int = 0
     future_backups: int = 0
     """The number of backups that are dated in the future."""
+    newer_incarnation: int = 0
+    """The incarnation of this cluster whose claim makes the store read-only, or 0."""
 
     @property
     def is_low(self) -> bool:

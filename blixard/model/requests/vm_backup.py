@@ -312,10 +312,11 @@ class ListVmBackupStoresReply(Value, frozen=True):
 class InitVmBackupStoreRequest(Value, frozen=True):
     store: str = ""
     node: str = ""
+    take_over: bool = False
 
 
 class InitVmBackupStoreReply(Value, frozen=True):
-    """`changed` is false if the store was already initialized."""
+    """`changed` is false if the store was already initialized, and was not taken over."""
 
     store: VmBackupStore | None = None
     changed: bool = False

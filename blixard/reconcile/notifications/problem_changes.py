@@ -31,6 +31,7 @@ _OBSERVED_KINDS = frozenset(
         ProblemKind.BACKUP_KEY_UNUSABLE,
         ProblemKind.BACKUP_STORE_UNAVAILABLE,
         ProblemKind.BACKUP_STORE_SPACE_LOW,
+        ProblemKind.BACKUP_STORE_TAKEN_OVER,
         ProblemKind.BACKUP_STORE_DAMAGED,
         ProblemKind.BROWSER_CERTIFICATE_AT_RISK,
         ProblemKind.HOST_CHECK_FAILED,

@@ -21,6 +21,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
 from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
+from blixard.model.restore_pause import INCARNATIONS_LEVEL, RaiseIncarnation
 from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.reconcile.backup.backup_operation import backup_record, run_backup
@@ -214,6 +215,10 @@ async def init_vm_backup_store(
         ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
     if changed := await stores.initialise(name):
         await ctx.commit_preliminary(_audit_command("initialised", name, []))
+    if request.take_over and (newer := await stores.newer_incarnation(name)):
+        ctx.check_level(INCARNATIONS_LEVEL)
+        await ctx.commit_preliminary(RaiseIncarnation(above=newer))
+        changed = True
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 
-from blixard.model.problem import Problem, ProblemKind
+from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.requests.problem import StoreCondition
 from blixard.model.syntax.sizes import format_bytes
 from blixard.services.problems.facts import Facts
@@ -23,6 +23,22 @@ def unavailable(facts: Facts) -> Iterator[Problem]:
             detail=join_reasons(errors),
             remedy="mount the store, or initialize a new store. Then check "
             f"'blixard vm backup stores --node {min(errors)}'",
+        )
+
+
+def taken_over(facts: Facts) -> Iterator[Problem]:
+    """Report each store that a newer incarnation of this cluster has claimed."""
+    for store, newer in _findings(facts, lambda found: str(found.newer_incarnation or "")).items():
+        node = min(newer)
+        yield Problem(
+            kind=ProblemKind.BACKUP_STORE_TAKEN_OVER,
+            subject=f"store/{store}",
+            severity=Severity.CRITICAL,
+            summary=f"store {store} is read-only: this cluster was recovered on other hosts",
+            detail=f"the newer incarnation {newer[node]} uses the store, and may run the same VMs",
+            remedy="if the recovered site is in use, shut the hosts of this site down. Only if the "
+            "recovered site and its backups are no longer needed, run "
+            f"'blixard vm backup init {store} --take-over --node {node}'",
         )
 
 

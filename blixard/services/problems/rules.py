@@ -97,6 +97,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     notifications.failing_targets,
     backups.unusable_keys,
     backup_stores.unavailable,
+    backup_stores.taken_over,
     backup_stores.low_space,
     backup_stores.future_dates,
     backup_stores.damaged_packs,

@@ -32,6 +32,7 @@ from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
+from blixard.model.restore_pause import INCARNATIONS_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.tenant import OWNERSHIP_LEVEL
@@ -64,6 +65,7 @@ _FIELD_LEVELS = {
     "keep_volumes": LOST_DISKS_LEVEL,
     "firmware_state": FIRMWARE_STATE_LEVEL,
     "old_disk": OLD_DISK_RETURN_LEVEL,
+    "take_over": INCARNATIONS_LEVEL,
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,
     "pool": c.POOLS_LEVEL,

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.replicated import commands as c
-from blixard.model.restore_pause import AcknowledgeRestore, PrepareRestoredState
+from blixard.model.restore_pause import AcknowledgeRestore, PrepareRestoredState, RaiseIncarnation
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.arming import after_disaster_recovery
 from blixard.state.nodes.restore_pause import new_pause
@@ -47,3 +47,11 @@ def acknowledge_restore(
     """Let the proposer's next report count as a new restore."""
     remaining = tuple(name for name in state.restore_unacknowledged_by if name != command.proposer)
     return replace(state, restore_unacknowledged_by=remaining), ""
+
+
+def raise_incarnation(
+    state: ClusterState, command: c.Command, body: RaiseIncarnation
+) -> tuple[ClusterState, str]:
+    """Start an incarnation above that of another site. The members stay connected."""
+    incarnation = next_incarnation(max(state.incarnation, body.above), command.at_ms)
+    return replace(state, incarnation=incarnation), ""

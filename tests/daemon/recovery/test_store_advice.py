@@ -1,14 +1,17 @@
-"""The advice about backups whose dates or names are misleading."""
+"""The advice about a store that has misdated backups, or that outlives its site."""
 
 from __future__ import annotations
 
 import dataclasses
+import shutil
 
 import pytest
 
 from blixard.model.vm_backup import backup_id
 from blixard.reconcile.backup.create import take_backup
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.site import tree_state
+from tests.support.runbook import command_blocks, run_blocks
 
 pytestmark = pytest.mark.slow
 
@@ -33,3 +36,42 @@ async def test_backup_with_a_future_date_is_replaced(cluster: OperatedCluster) -
     await cluster.assert_backup_has("web", data)
     await cluster.run(f"vm backup delete web {misdated}")
     await cluster.until_cleared(problem)
+
+
+async def save_state(cluster: OperatedCluster) -> None:
+    await cluster.run(f"cluster backup {cluster.root}/cluster.state")
+    shutil.copytree(cluster["node1"].data_dir / "pki", cluster.root / "safe/pki")
+
+
+async def restore_state_on_new_host(cluster: OperatedCluster) -> None:
+    await cluster["node1"].reinstall()
+    await run_blocks(cluster, command_blocks("#without-ansible")[1])
+
+
+async def test_former_site_only_reads_until_it_takes_over(cluster: OperatedCluster) -> None:
+    host, store = cluster["node1"], cluster.root / "nas"
+    former_data = await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    await save_state(cluster)
+    await host.power_off()
+    shutil.copytree(host.data_dir, host.root / "former", symlinks=True)
+    await restore_state_on_new_host(cluster)
+    await cluster.run("cluster recovery restore-vms")
+    recovered_data = cluster.write("web", "recovered")
+    backup = await cluster.client.backup_vm("web")
+
+    await host.power_off()
+    shutil.rmtree(host.data_dir)
+    (host.root / "former").rename(host.data_dir)
+    before = tree_state(store)
+    await host.start()
+    for refused in ("create web", f"delete web {backup.id}", "prune", "init nas"):
+        assert "recovered on other hosts" in await cluster.run(f"vm backup {refused}", code=None)
+    await cluster.assert_backup_has("web", recovered_data)
+    assert tree_state(store) == before
+
+    await cluster.follow("backup_store_taken_over", "store/nas")
+    assert len(list((store / "incarnations").iterdir())) == 2
+    await cluster.run("vm backup create web")
+    await cluster.run("vm backup restore web --name latest")
+    assert cluster.read("latest") == former_data

@@ -288,6 +288,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("backup_store_space_low", "store/nas", "enlarge",
      [store(free_bytes=9 << 30, size_bytes=100 << 30)]),
     ("backup_dated_in_future", "store/nas", "clock", [store(future_backups=1)]),
+    ("backup_store_taken_over", "store/nas", "--take-over", [store(newer_incarnation=2)]),
     ("backup_store_damaged", "store/nas", "prune", [observe("n2", damaged_stores=("nas",))]),
     ("node_cordoned", "node/n3", "uncordon n3", [cordon("n3")]),
     ("quorum_at_risk", "cluster", "bring back n2", [lose("n2")]),

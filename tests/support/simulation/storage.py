@@ -112,12 +112,12 @@ class _StoreConnection:
     """Runs the operations of a backup store's IO process in the job's own thread."""
 
     def __init__(self, storage: Storage, *, is_read_only: bool) -> None:
-        self._storage, self._is_read_only = storage, is_read_only
+        self._storage, self.is_read_only = storage, is_read_only
         self._open_files: set[int] = set()
 
     def call(self, request: Request, payload: Sequence[bytes] = ()) -> tuple[Reply, list[bytes]]:
         storage, operation = self._storage, request.operation
-        if self._is_read_only and operation not in store_path._READS:
+        if self.is_read_only and operation not in store_path._READS:
             raise store_path.ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
         if operation in _SLOW_OPERATIONS:
             threads.sleep(running_loop().random.random() ** 3 * storage.store_seconds)

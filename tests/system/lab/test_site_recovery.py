@@ -104,7 +104,9 @@ def test_site_is_recovered_from_its_bucket_and_its_pool(site: LabSite) -> None:
     assert re.findall(r"changed=(\d+)", again) == ["0", "0"]
 
     assert site.checksums("node4") == checksums
-    assert site.bucket_objects() == bucket
+    objects = site.bucket_objects()
+    assert objects.items() >= bucket.items()
+    assert ["incarnations/" in key for key in objects.keys() - bucket.keys()] == [True]
     with site.client("node3") as client:
         vms = client.list_vms()
         assert [(vm.uuid, vm.spec.nics[0].mac) for vm in vms] == identities
