@@ -61,6 +61,8 @@ class SiteRecovery:
         self._results: dict[str, VmResult] = {}
         self._members: set[str] = set()
         self._level = 0
+        self._to_add: Collection[str] = ()
+        self._recorded_uuids: set[str] = set()
         self._is_live = live
         self._live_vms: set[str] = set()
         self._all_started = asyncio.Event()
@@ -73,6 +75,7 @@ class SiteRecovery:
         cluster = await self._client.members()
         self._members, self._level = {member.name for member in cluster.members}, cluster.level
         listed = await self._client.list_vms()
+        self._to_add, self._recorded_uuids = set(to_add), {vm.uuid for vm in listed}
         vms = [vm for vm in listed if not vm.drill and vm.status.state is not VmState.DELETING]
         vms.sort(key=lambda vm: vm.spec.autostart_order)
         steps = {vm.spec.name: self._restore for vm in vms}
@@ -156,10 +159,13 @@ class SiteRecovery:
         if vm.node not in self._members:
             if not self._hosts_are_off:
                 raise _error(f"node {vm.node} has not joined: join it, or use --hosts-are-off")
+            await self._checked_points(name, needs_all=name in self._to_add)
             await self._client.recover_vm(name, from_node=vm.node, host_is_off=True)
             self._record(name, "failed over to a surviving replica")
         elif _has_lost_disks(vm := await self._examined(name)):
             await self._replace_lost_disks(vm, await self._best_point(name))
+        else:  # The disks of a deleted VM survive until its retention ends.
+            await self._checked_points(name, needs_all=name in self._to_add)
         await self._finish(name)
 
     async def _examined(self, name: str) -> Vm:
@@ -189,15 +195,28 @@ class SiteRecovery:
         )
         return vm.status.message if is_stale else ""
 
-    async def _best_point(self, name: str, *, backups_only: bool = False) -> RecoveryPoint:
-        found = await self._client.list_recovery_points(name, timeout_seconds=SEARCH_SECONDS)
-        if found.slow_stores:
+    async def _checked_points(self, name: str, *, needs_all: bool) -> Sequence[RecoveryPoint]:
+        """Return a VM's recovery points, or fail if its name has passed to a newer VM."""
+        timeout = SEARCH_SECONDS if needs_all else 0
+        found = await self._client.list_recovery_points(name, timeout_seconds=timeout)
+        if uuid := found.successor_uuid:
+            option = "" if uuid in self._recorded_uuids else f" with --add {name}"
+            raise _error(
+                f"VM {name} was deleted or renamed after the state backup, and VM {uuid} took its "
+                f"name. If it was renamed, run 'blixard vm rename {name} NEW_NAME'. Only if it was "
+                f"deleted, run 'blixard vm delete {name}', which removes a surviving disk but no "
+                f"backup. Then run the recovery again{option}"
+            )
+        if needs_all and found.slow_stores:
             raise _error(f"{found.slow_stores[0]} did not answer, and may have a newer backup")
+        return found.points
+
+    async def _best_point(self, name: str, *, backups_only: bool = False) -> RecoveryPoint:
         # The state may list old disks that were lost with their hosts, and nothing examines them.
         kinds = {PointKind.BACKUP, PointKind.OFFSITE_BACKUP}
         if not backups_only:
             kinds.add(PointKind.REPLICA)
-        for point in found.points:
+        for point in await self._checked_points(name, needs_all=True):
             if point.is_usable and point.kind in kinds:
                 return point
         raise _error(f"no good backup was found: see 'blixard vm recovery-points {name}'")

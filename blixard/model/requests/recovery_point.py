@@ -22,9 +22,13 @@ class ListRecoveryPointsReply(Value, frozen=True):
 
     The list may lack backups from `unread_stores`, which failed, and from `slow_stores`, which did
     not answer completely in time. `warnings` gives the reasons.
+
+    During the pause after a state restore, `successor_uuid` identifies another VM that has been
+    backed up under this VM's name since the state backup.
     """
 
     points: tuple[RecoveryPoint, ...] = ()
     warnings: tuple[str, ...] = ()
     unread_stores: tuple[str, ...] = ()
     slow_stores: tuple[str, ...] = ()
+    successor_uuid: str = ""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point, rank_backups
+from blixard.state.cluster import ClusterState
 
 IDS_SHOWN = 5
 
@@ -103,6 +104,23 @@ def history_of(vm: VmRecord, cluster_id: str, backups: Iterable[VmBackup]) -> li
         for backup in backups
         if is_in_history_of(vm, cluster_id, backup)
     ]
+
+
+def successor_backup(
+    state: ClusterState, vm: VmRecord, backups: Iterable[VmBackup]
+) -> VmBackup | None:
+    """Return a backup which shows that another VM took this VM's name after the state backup."""
+    pause = state.restore_pause
+    if pause is None or vm.created_at_ms > pause.state_at_ms:
+        return None
+    newest = max(
+        (each for each in backups if (each.name, each.cluster_id) == (vm.name, state.cluster_id)),
+        key=lambda backup: backup.dated_version,
+        default=None,
+    )
+    if newest is None or newest.uuid == vm.uuid or newest.created_at_ms <= pause.state_at_ms:
+        return None
+    return newest
 
 
 def describe_origin(backup: VmBackup, cluster_id: str) -> str:

@@ -58,7 +58,7 @@ def forecast(
             name, point = own[-1].name, best_of(own)
             loss = f"is newer than the state, and {_data_loss(point)}"
             if state.vm(name) is not None:
-                loss += "; another VM has this name, so restore the backup yourself, by its ID"
+                loss += "; the recovery fails until you rename or delete the older VM of this name"
             forecasts.append(VmForecast(name, loss, point, is_new=True))
     return forecasts
 

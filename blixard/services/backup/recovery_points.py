@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import (
@@ -12,7 +14,7 @@ from blixard.model.recovery_point import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
-from blixard.scheduler.backup.choice import candidates_for_copy
+from blixard.scheduler.backup.choice import candidates_for_copy, successor_backup
 from blixard.services.backup.access import (
     authorization_key,
     authorize_backups,
@@ -46,9 +48,11 @@ async def list_recovery_points(
     if (vm := node_ctx.state.vm(request.name)) is not None and not lost_disks(vm):
         await refresh_lost_disks(node_ctx.backup_ports, vm, _DISK_CHECK_SECONDS)
         vm = node_ctx.state.vms.get(vm.uuid, vm)
+    by_name = vm is None or node_ctx.state.restore_pause is not None
+    uuid = "" if vm is None else vm.uuid
     found = await search_backups(
         node_ctx,
-        lambda label: label.name == request.name if vm is None else label.uuid == vm.uuid,
+        lambda label: label.uuid == uuid or (by_name and label.name == request.name),
         request.timeout_seconds or SEARCH_SECONDS,
     )
     visible = [backup for backup in found.backups if not tenants or backup.tenant in tenants]
@@ -76,7 +80,15 @@ async def list_recovery_points(
         warnings.append(
             f"'{restore_command(vm)}' restores the lost firmware state, and keeps the disks"
         )
-    return ranked_reply(node_ctx, vm, found._replace(backups=allowed), warnings)
+    reply = ranked_reply(node_ctx, vm, found._replace(backups=allowed), warnings)
+    successor = None if vm is None else successor_backup(node_ctx.state, vm, visible)
+    if successor is None or not _allowed_backups(ctx, vm, [successor]):
+        return reply
+    warning = (
+        f"another VM took the name {successor.name} after the state backup, and has the newer "
+        f"backup {successor.id} in {successor.store}"
+    )
+    return replace(reply, successor_uuid=successor.uuid, warnings=(*reply.warnings, warning))
 
 
 async def _find_survivor(node_ctx: NodeContext, vm: VmRecord) -> str:

@@ -54,7 +54,7 @@ async def test_former_site_only_reads_until_it_takes_over(cluster: OperatedClust
     await cluster.run("vm backup create web")
     await save_state(cluster)
     await host.power_off()
-    shutil.copytree(host.data_dir, host.root / "former", symlinks=True)
+    shutil.copytree(host.data_dir, host.root / "former", ignore=shutil.ignore_patterns("permits"))
     await restore_state_on_new_host(cluster)
     await cluster.run("cluster recovery restore-vms")
     recovered_data = cluster.write("web", "recovered")
@@ -75,3 +75,30 @@ async def test_former_site_only_reads_until_it_takes_over(cluster: OperatedClust
     await cluster.run("vm backup create web")
     await cluster.run("vm backup restore web --name latest")
     assert cluster.read("latest") == former_data
+
+
+@pytest.mark.parametrize("change", ["delete db", "rename db db-old"])
+async def test_recovery_does_not_mistake_a_vm_for_its_successor(
+    cluster: OperatedCluster, change: str
+) -> None:
+    old_data = await cluster.add_vm("db")
+    await cluster.run("vm backup create db")
+    await save_state(cluster)
+    await cluster.run("vm stop db")
+    await cluster.run(f"vm {change}")
+    await cluster.run("vm create db --image tiny --disk 2MiB --memory 64MiB")
+    data = cluster.write("db", "successor")
+    backup = await cluster.client.backup_vm("db")
+    await restore_state_on_new_host(cluster)
+
+    for option in ("", "--add db"):
+        refusal = await cluster.run(f"cluster recovery restore-vms {option}", code=1)
+        assert "0 of 1 VMs" in refusal and cluster.vm("db").state != "running"
+    assert backup.id in await cluster.run("vm recovery-points db")
+    assert f"'blixard vm {change}'" in refusal.replace("NEW_NAME", "db-old")
+    await cluster.run(f"vm {change}")
+    for _ in range(2):
+        await cluster.run("cluster recovery restore-vms --add db")
+    assert (cluster.vm("db").uuid, cluster.read("db")) == (backup.uuid, data)
+    if "rename" in change:
+        await cluster.assert_runs_with("db-old", old_data)
