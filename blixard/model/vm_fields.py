@@ -28,7 +28,7 @@ from blixard.model.hardware import (
 )
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.commands import (
+from blixard.model.replicated.levels import (
     CPU_MODELS_LEVEL,
     DELETION_PROTECTION_LEVEL,
     DNS_SERVERS_LEVEL,
@@ -40,9 +40,9 @@ from blixard.model.replicated.commands import (
     RATE_LIMITS_LEVEL,
     SECURITY_GROUPS_LEVEL,
     STREAMING_LEVEL,
+    VIDEO_LEVEL,
     VOLUME_BUS_LEVEL,
 )
-from blixard.model.replicated.levels import VIDEO_LEVEL
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, CloudInitSeed, Firmware, Graphics, VmSpec

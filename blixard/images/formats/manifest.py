@@ -22,7 +22,7 @@ from blake3 import blake3
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.images.formats.compression import deflate_metadata, inflate_metadata
 from blixard.model.errors import invalid
-from blixard.model.replicated.commands import WITNESSES_LEVEL
+from blixard.model.replicated.levels import WITNESSES_LEVEL
 
 CHUNK_BYTES = 64 << 10
 DIGEST_BYTES = 32
