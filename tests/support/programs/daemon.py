@@ -51,6 +51,10 @@ _BLIXARD_MODULES = (
     "blixard.daemon.main",
     "blixard.daemon.wiring",
     "blixard.hypervisor.fake.backend",
+    # A daemon imports these modules on first use.
+    "blixard.daemon.joining.joiner",
+    "blixard.hypervisor.fake.guard",
+    "pycdlib",
 )
 _LIBRARIES = (
     *("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml"),
