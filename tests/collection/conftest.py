@@ -19,6 +19,7 @@ from ansible_collections.blixard.core.tests.unit.api_server import (
     tls_server,
     unix_server,
 )
+from tests.support.programs.ansible_variables import FAST_STARTUP
 
 ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 400  # a run over three hosts, on a machine that is busy
@@ -66,6 +67,7 @@ def begin(tmp_path: Path, short_dir: Path) -> Begin:
             [str(Path(sys.executable).parent / "ansible-playbook"), *arguments, str(playbook)],
             env={
                 **{name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ},
+                **FAST_STARTUP,
                 "LC_ALL": "C.UTF-8",
                 "ANSIBLE_CONFIG": str(ROOT / "ansible.cfg"),
                 "ANSIBLE_HOME": str(short_dir / "ansible"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 import tomllib
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.programs.ansible_variables import local_environment
 from tests.support.programs.daemon import ROOT
 
 NODE = ROOT / "ansible_collections/blixard/core/roles/node"
@@ -66,7 +66,7 @@ def test_each_node_gets_the_settings_for_its_relays(tmp_path: Path) -> None:
             Path(sys.executable).with_name("ansible-playbook"),
             *("-i", SAMPLE, "-i", "more.json", "play.yml"),
         ],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_PIPELINING": "1"},
+        env=local_environment(tmp_path, ANSIBLE_PIPELINING="1"),
         cwd=tmp_path,
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.support.programs.ansible_variables import local_environment
 from tests.support.programs.daemon import ROOT, DaemonProcess
 
 ROLES = ROOT / "ansible_collections" / "blixard" / "core" / "roles"
@@ -43,7 +44,7 @@ def test_template_renders_settings_of_every_type(tmp_path: Path) -> None:
             f"--extra-vars=@{ROLES}/node/vars/main.yml",
             f"--extra-vars=@{variables}",
         ],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        env=local_environment(tmp_path),
         cwd=tmp_path,
         capture_output=True,
         text=True,
@@ -66,7 +67,7 @@ def test_unit_override_makes_protected_backup_stores_writable(tmp_path: Path) ->
             f"--extra-vars=@{ROLES}/node/defaults/main.yml",
             *(f"--extra-vars=@{ROLES}/node/vars/main.yml", f"--extra-vars=@{variables}"),
         ],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        env=local_environment(tmp_path),
         cwd=tmp_path,
         check=True,
     )
@@ -84,7 +85,7 @@ def test_readiness_check_passes_when_the_daemon_is_serving(
     play.write_text(json.dumps([hosts]))
     done = subprocess.run(
         [Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        env=local_environment(tmp_path),
         cwd=tmp_path, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
@@ -112,7 +113,7 @@ def install(tmp_path: Path, home: Path, **variables: str) -> str:
             "-v",
             play,
         ],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        env=local_environment(tmp_path),
         cwd=tmp_path,
         capture_output=True,
         text=True,
@@ -167,7 +168,7 @@ def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path, unit: st
         play.write_text(json.dumps(plays))
         done = subprocess.run(
             [Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play],
-            env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+            env=local_environment(tmp_path),
             cwd=tmp_path, capture_output=True, text=True, check=False,
         )  # fmt: skip
         assert done.returncode == 0, done.stdout + done.stderr
@@ -257,7 +258,7 @@ def test_guests_get_dhcp_and_dns_and_shut_down_in_parallel(tmp_path: Path) -> No
             *(Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play),
             f"--extra-vars={json.dumps(variables)}",
         ],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_LOCAL_TEMP": str(tmp_path)},
+        env=local_environment(tmp_path),
         cwd=tmp_path,
         check=True,
     )

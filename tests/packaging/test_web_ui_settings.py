@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import stat
 import subprocess
 import sys
@@ -17,6 +16,7 @@ from blixard.backups.keys import load_cipher
 from blixard.backups.store_io.s3.bucket_file import read_bucket_file
 from blixard.config.loader import load
 from blixard.security import operator_certificate
+from tests.support.programs.ansible_variables import local_environment
 from tests.support.programs.daemon import ROOT
 from tests.support.security.certificates import certificates
 
@@ -83,7 +83,7 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     command = [Path(sys.executable).with_name("ansible-playbook"), "-i", "hosts.json", "play.yml"]
     done = subprocess.run(
         [*command, "-v", "--diff", "-e", json.dumps(variables)],
-        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_PIPELINING": "1"},
+        env=local_environment(tmp_path, ANSIBLE_PIPELINING="1"),
         cwd=tmp_path,
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -20,7 +20,7 @@ __all__ = ["cluster", "hosts"]
 # Modules, and the commands that they start, reach the daemon of their own host.
 PYTHON = """\
 #!/bin/sh
-BLIXARD_ENDPOINT={endpoint} PYTHONPATH={root} exec {python} "$@"
+BLIXARD_ENDPOINT={endpoint} PYTHONPATH={root}${{PYTHONPATH:+:$PYTHONPATH}} exec {python} "$@"
 """
 
 

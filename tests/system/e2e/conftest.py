@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.programs.ansible_variables import FAST_STARTUP
 from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains, remove_stale_domains, virsh
 
@@ -52,6 +53,7 @@ def ansible_environment(home: Path, extra: Mapping[str, str]) -> dict[str, str]:
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("ANSIBLE_", "BLIXARD_"))}
     return {
         **clean,
+        **FAST_STARTUP,
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
         "ANSIBLE_COLLECTIONS_PATH": str(ROOT),
         "ANSIBLE_HOME": str(home),
