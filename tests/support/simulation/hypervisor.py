@@ -20,8 +20,9 @@ from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Even
 from blixard.hypervisor.fake import FakeBackend, devices, migration
 from blixard.hypervisor.fake.guard import SimulatedWatchdog
 from blixard.hypervisor.fake.store import DomainRecord, FakeStore
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors, translate_os_error
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.host.live_disks import guest_path
 from blixard.model.errors import BlixardError, Code
 from tests.support.simulation.loop import Process, current_process, is_atomic, running_loop
 
@@ -152,6 +153,11 @@ class Hypervisor(FakeBackend):
     async def send(self, uuid: str, layout: Any, sockets: Any, **options: Any) -> bool:
         self._targets[uuid] = migration._targets_by_socket.get(sockets.control, self)
         return await super().send(uuid, layout, sockets, **options)
+
+    async def _start(self, uuid: str) -> None:
+        with file_errors("opening the root disk"):
+            guest_path(self._require_record(uuid).domain.overlay.path).stat()
+        await super()._start(uuid)
 
     async def _save_silently(self, record: DomainRecord) -> None:
         self._store.save(record)

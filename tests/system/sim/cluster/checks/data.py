@@ -1,0 +1,125 @@
+"""Checks that a disk has every write, whenever a guest or a backup uses the disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState
+from blixard.hypervisor.fake.content import DiskContent
+from blixard.hypervisor.fake.domains import NO_SPACE_REASON
+from blixard.hypervisor.fake.store import DomainRecord
+from blixard.hypervisor.host import live_disks
+from blixard.model.replicated.commands import Command
+from blixard.state.cluster import ClusterState
+from tests.support.simulation.host import SimulatedHost
+from tests.support.simulation.hypervisor import Hypervisor
+from tests.support.simulation.loop import OUTSIDE, current_process
+from tests.system.sim.cluster.checks.base import Check
+from tests.system.sim.cluster.checks.losses import AcceptedLosses, Backup
+from tests.system.sim.cluster.checks.versions import USED_BYTES, Versions, stamp_of
+
+if TYPE_CHECKING:
+    from tests.system.sim.cluster.world import World
+
+
+class DataCheck(Check):
+    """Plays the guests, which read their disks before each write."""
+
+    def __init__(self, world: World, patch: pytest.MonkeyPatch) -> None:
+        super().__init__(world)
+        self.versions = Versions(world.loop.time)
+        self.losses = AcceptedLosses(self.versions, world.loop.time)
+        self._backed_up: dict[tuple[str, str], list[int]] = {}
+        self._verified: dict[Path, tuple[tuple[int, int, int], int]] = {}
+        world.storage.on_store_rename = self._on_store_rename
+        self._observe_checkpoints(patch)
+
+    def on_command(self, command: Command, before: ClusterState, after: ClusterState) -> None:
+        self.losses.on_command(command, before, after)
+
+    def on_guest_running(self, host: SimulatedHost, record: DomainRecord) -> None:
+        self.verify_domain(record)
+        OUTSIDE.call_later(self.world.random.random() ** 3, self.write, host, record.domain.uuid)
+
+    def write(self, host: SimulatedHost, uuid: str) -> None:
+        """Let a guest write to each of its disks, if the guest is running."""
+        if not host.domains.is_executing(uuid):
+            return
+        record, storage = host.domains.records[uuid], self.world.storage
+        for key, path in disks_of(record):
+            if (host.name, device := storage.device_of(path)) in storage.hung:
+                return
+            if device in storage.full:
+                host.domains.set_state(uuid, DomainState.PAUSED, NO_SPACE_REASON)
+                return
+            if (version := self.verify(record.domain.name, key, path)) is not None:
+                version = self.versions.write(path, version, self.world.random)
+                self._verified[path] = _fingerprint(path), version
+                self.losses.on_write(uuid, key, version)
+                self.world.trace(record.domain.name, "wrote version", version, "to", path)
+
+    def verify_domain(self, record: DomainRecord) -> list[Any]:
+        """Check a domain's disks, and return their versions."""
+        return [self.verify(record.domain.name, *disk) for disk in disks_of(record)]
+
+    def verify(self, name: str, key: str, path: Path) -> int | None:
+        """Check a disk, and return its version if that version is allowed."""
+        allowed = self.versions.allowed(key)
+        try:
+            version = self._read(path, allowed)
+        except FileNotFoundError:
+            self.world.fail("a disk is missing", f"{name} lacks {path}")
+            return None
+        if version is None:
+            self.world.fail("a disk is corrupt", f"{name} has never written the bytes of {path}")
+        elif version not in allowed:
+            detail = f"{name} has version {version} instead of {sorted(allowed)} in {path}"
+            self.world.fail("a write is lost", detail)
+        return version if version in allowed else None
+
+    def _read(self, path: Path, allowed: frozenset[int]) -> int | None:
+        fingerprint, version = self._verified.get(path, (None, None))
+        if fingerprint == _fingerprint(path):
+            return version
+        data = DiskContent(path).read(0, USED_BYTES)
+        if live_disks.disk_of(str(path)) == str(path):
+            return self.versions.identify(data)
+        # A live copy's overlay has only the new writes. All bytes are compared after the merge.
+        return stamp_of(data) or min(allowed)
+
+    def _observe_checkpoints(self, patch: pytest.MonkeyPatch) -> None:
+        save = Hypervisor._save_silently
+
+        async def save_and_observe(backend: Hypervisor, record: DomainRecord) -> None:
+            await save(backend, record)
+            for name in record.checkpoints:
+                if name not in self.losses.checkpoint_times:
+                    self.losses.checkpoint_times[name] = self.world.loop.now
+                    if "backup-" in name:
+                        source = current_process().host, record.domain.uuid
+                        self._backed_up[source] = self.verify_domain(record)
+
+        patch.setattr(Hypervisor, "_save_silently", save_and_observe)
+
+    def _on_store_rename(self, target: Path) -> None:
+        if target.parent.name == "backups":
+            name, uuid, backup_id = target.name.split(".")
+            versions = self._backed_up[current_process().host, uuid]
+            self.losses.backups[backup_id] = Backup(backup_id, name, uuid, target, versions)
+
+
+def disks_of(record: DomainRecord) -> Iterator[tuple[str, Path]]:
+    """Yield the key of each disk of a domain, and the file to which the guest writes."""
+    domain = (record.state in ACTIVE_STATES and record.booted) or record.domain
+    yield domain.uuid, live_disks.guest_path(domain.overlay.path)
+    for disk in domain.disks:
+        yield Path(disk.path).stem, live_disks.guest_path(disk.path)
+
+
+def _fingerprint(path: Path) -> tuple[int, int, int]:
+    status = path.stat()
+    return status.st_ino, status.st_size, status.st_mtime_ns

@@ -1,0 +1,157 @@
+"""The end of a run: all work finishes, all data is there, and deleting everything leaves nothing.
+
+The functions block, and run in a simulated thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+
+from blixard.client.blocking import Client
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, VmSpec, VmState
+from blixard.reconcile.pools.paths import DiskPaths
+from tests.support.simulation import threads
+from tests.system.sim.cluster.checks.losses import disk_keys
+from tests.system.sim.cluster.world import STORE, World
+
+PATIENCE_SECONDS = 700
+"""The product waits up to ten minutes for a host, or before it removes staged files."""
+
+
+class ViolationError(Exception):
+    """Its arguments are those of `World.fail`."""
+
+
+def eventually(world: World, rule: str, pending: Callable[[], Iterator[str]]) -> None:
+    """Wait until `pending` yields nothing. A refused request also counts as pending."""
+    began_at = world.elapsed
+    while True:
+        try:
+            found = list(pending())
+        except BlixardError as error:
+            found = [f"refused: {error}"]
+        if not found:
+            return
+        if (waited := world.elapsed - began_at) > PATIENCE_SECONDS:
+            raise ViolationError(rule, "; ".join(found))
+        threads.sleep(0.5 + waited / 5)
+
+
+def check_ending(world: World) -> None:
+    """Check a cluster whose faults and steps have ended."""
+    client = world.client_of(world["node1"])
+    for rule, pending in (
+        ("an operation never ends", _operations),
+        ("a VM never settles", _unsettled_vms),
+        ("a VM cannot start", _stopped_vms),
+        ("data is damaged", _damaged_data),
+        ("something cannot be deleted", _records),
+        ("something is left over", _files),
+    ):
+        world.trace("checking for:", rule)
+        eventually(world, rule, partial(pending, world, client))
+
+
+def _operations(world: World, client: Client) -> Iterator[str]:
+    state = world.state
+    for name in state.schedules:
+        client.delete_backup_schedule(name)
+    for vm in state.vms.values():
+        if vm.spec.deletion_protection and not vm.deleting:
+            with suppress(BlixardError):
+                client.update_vm(VmSpec(name=vm.name), update_mask=["deletion_protection"])
+            yield f"{vm.name} is protected"
+        elif vm.live_copy:
+            if vm.live_copy.status.error and world.has_damaged_store and not vm.deleting:
+                client.cancel_live_copy(vm.name, discard_writes=True)
+            yield f"{vm.name} has the live copy {vm.live_copy.status}"
+    for operation in (*state.operations.values(), *state.backup_operations.values()):
+        if not operation.ended or getattr(operation, "leftovers", ()):
+            yield f"{operation.kind} of {operation.name} is {operation.state}: {operation.message}"
+
+
+def _intact_vms(world: World) -> list[VmRecord]:
+    """Return the VMs, except those whose disks a fault or a request has destroyed."""
+    state, destroyed = world.state, world.data.losses.destroyed
+    return [
+        vm
+        for vm in state.vms.values()
+        if destroyed.isdisjoint([vm.clone_of, *disk_keys(state, vm).values()])
+    ]
+
+
+def _unsettled_vms(world: World, client: Client) -> Iterator[str]:
+    for node in world.state.cordons:
+        client.uncordon_node(node)
+    for vm in _intact_vms(world):
+        record = world[vm.node].domains.records.get(vm.uuid)
+        is_running = record is not None and record.state is DomainState.RUNNING
+        is_busy = vm.deleting or vm.moving or vm.drill or not vm.settled
+        is_misreported = is_running != (vm.state is VmState.RUNNING)
+        is_stuck = vm.state is VmState.PAUSED and vm.power is not Power.PAUSED
+        is_off = vm.state is VmState.STOPPED and vm.power is Power.RUNNING
+        if is_busy or is_misreported or is_stuck or is_off:
+            actual = record and record.state
+            yield f"{vm.name} must be {vm.power}, is {actual}, and reports {vm.report}"
+
+
+def _stopped_vms(world: World, client: Client) -> Iterator[str]:
+    """Start all guests, each of which then checks its disks."""
+    for vm in _intact_vms(world):
+        if world[vm.node].domains.is_executing(vm.uuid):
+            world.data.write(world[vm.node], vm.uuid)
+            continue
+        if vm.spec.devices:  # Another VM may have the device.
+            client.update_vm(VmSpec(name=vm.name), update_mask=["devices"])
+        (client.resume_vm if vm.state is VmState.PAUSED else client.start_vm)(vm.name)
+        yield f"{vm.name} is {vm.state}: {vm.report.message}"
+
+
+def _damaged_data(world: World, client: Client) -> Iterator[str]:
+    state = world.state
+    for name, volume in state.volumes.items():
+        if state.vm_by_volume(name) or volume.uuid in world.data.losses.destroyed:
+            continue
+        if volume.deleting or not volume.settled:
+            yield f"volume {name} is {volume.state}: {volume.report.message}"
+            continue
+        paths = DiskPaths(state, volume.node, Layout(world[volume.node].data_dir))
+        world.data.verify(name, volume.uuid, paths.layout(volume.location.pool).volume(volume.uuid))
+    if not world.has_damaged_store:
+        yield from (result.problem for result in client.verify_vm_backups() if result.problem)
+
+
+def _records(world: World, client: Client) -> Iterator[str]:
+    client.set_vm_retention(0)
+    state = world.state
+    deletions = (
+        *(partial(client.delete_vm, vm.name, force=True) for vm in state.vms.values()),
+        *(partial(client.purge_deleted_vm, d.vm.name) for d in state.deleted_vms.values()),
+        *(partial(client.delete_volume, name) for name in state.volumes),
+        *(partial(client.delete_old_disk, key, data_lost=True) for key in state.old_disks),
+    )
+    for delete in deletions:
+        try:
+            delete()
+            yield f"{delete.args[0]} still exists"
+        except BlixardError as error:
+            yield error.message
+
+
+def _files(world: World, client: Client) -> Iterator[str]:
+    for node in world.hosts:  # Only its own node can tell at once that a lease's holder has died.
+        backups = [backup.id for backup in client.vm_backups()]
+        client.delete_vm_backups(backups, node=node, data_lost=True)
+    layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
+    for layout in map(Layout, layouts):
+        for directory in (layout.vms, layout.volumes, layout.replicas):
+            yield from map(str, directory.glob("*"))
+    yield from map(str, (world.root / STORE).glob("packs/*/*"))
+    for host in world.hosts.values():
+        yield from (f"{r.domain.name} on {host.name}" for r in host.domains.records.values())

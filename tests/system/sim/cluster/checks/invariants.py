@@ -1,0 +1,63 @@
+"""The checks that need no memory of earlier events. Add a new check to `INVARIANTS`."""
+
+from __future__ import annotations
+
+from blixard.hypervisor.fake.store import DomainRecord
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationKind, OperationState, PlannedWay
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_operations import AdvanceBackupOperation
+from blixard.schema.methods import Method
+from blixard.services.base.context import CONFLICTS_MAX
+from blixard.state.cluster import ClusterState
+from tests.support.simulation.host import SimulatedHost
+from tests.system.sim.cluster.checks.base import Check
+
+
+class NoSplitBrain(Check):
+    """A guest executes on at most one host, because no step claims falsely that a host is off."""
+
+    def on_guest_running(self, host: SimulatedHost, record: DomainRecord) -> None:
+        for other in self.world.hosts.values():
+            if other is not host and other.domains.is_executing(record.domain.uuid):
+                detail = f"{record.domain.name} runs on {host.name} and {other.name}"
+                self.world.fail("a guest runs twice", detail)
+
+
+class DrainedHostIsEmpty(Check):
+    """A host may be switched off as soon as its drain has completed."""
+
+    def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        if not isinstance(command.body, c.AdvancePlan) or before.operations[command.body.id].ended:
+            return
+        drain = after.operations[command.body.id]
+        if (drain.kind, drain.state) == (OperationKind.DRAIN_NODE, OperationState.COMPLETED):
+            staying = {step.vm for step in drain.plan.steps if step.way is PlannedWay.LEAVE}
+            domains = self.world[drain.source].domains
+            for uuid in filter(domains.is_executing, domains.records.keys() - staying):
+                detail = f"{domains.records[uuid].domain.name} runs on {drain.source}"
+                self.world.fail("a drain left a guest behind", detail)
+
+
+class DrillsBlameOnlyDamage(Check):
+    """Every simulated guest boots, so only damaged chunks can make a backup fail its drill."""
+
+    def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        body = command.body
+        if isinstance(body, AdvanceBackupOperation) and body.drill and not body.drill.passed:
+            is_recorded = before.drills is not after.drills
+            if is_recorded and (body.drill.restore_ms or not self.world.has_damaged_store):
+                self.world.fail("a drill condemned a good backup", body.drill.message)
+
+
+class ErrorsAreActionable(Check):
+    """No request meets a bug, or a rule that rejects its handler's decision every time."""
+
+    def on_error(self, method: Method, error: BlixardError) -> None:
+        if error.code is Code.INTERNAL:
+            self.world.fail("internal error", f"{method.name}: {error}")
+        elif error.code is Code.CONFLICT and f"{CONFLICTS_MAX} times" in error.message:
+            self.world.fail("a request can never succeed", f"{method.name}: {error}")
+
+
+INVARIANTS = (NoSplitBrain, DrainedHostIsEmpty, DrillsBlameOnlyDamage, ErrorsAreActionable)

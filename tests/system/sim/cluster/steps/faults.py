@@ -1,0 +1,218 @@
+"""Steps that break something, and repair it after a while."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import VmState
+from blixard.reconcile.migration.deadlines import wait_message
+from tests.support.simulation import threads
+from tests.support.simulation.host import SimulatedHost
+from tests.support.simulation.storage import RAFT_LOG
+from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
+from tests.system.sim.cluster.actor import Actor, listed_in, require, step
+from tests.system.sim.cluster.checks.ending import eventually
+from tests.system.sim.cluster.world import STORE
+
+_OUTAGE_SECONDS = (0.5, 3, 30, 65)
+"""A node counts as unreachable after 20 s, and its VMs fail over after 50 s."""
+_RELIABLE_CALLS = frozenset({"open", "observe", "observe_all", "facts", "send:waiting"})
+
+
+def _busy_hosts(actor: Actor) -> set[str]:
+    state = actor.state
+    moves = (found for found in state.operations.values() if not found.ended)
+    return {
+        *(node for move in moves for node in (move.source, move.target)),
+        *(found.node for found in state.backup_operations.values() if not found.ended),
+        *(vm.node for vm in state.vms.values() if vm.live_copy or not vm.settled),
+    }
+
+
+@contextmanager
+def _victim(actor: Actor, fault: str) -> Iterator[SimulatedHost]:
+    """Choose a host, preferably a busy one. A second victim, which ends the quorum, is rare."""
+    faulty = actor.world.faulty
+    require(not faulty or actor.chance(0.1))
+    preferred = _busy_hosts(actor) or {actor.vm().node}
+    host = actor.host(lambda host: host.name in preferred and host.name not in faulty)
+    actor.did(f"{host.name} {fault}")
+    with listed_in(faulty, host.name):
+        yield host
+    actor.did(f"repaired at {actor.world.elapsed:.3f} s")
+
+
+def _interrupt(actor: Actor, host: SimulatedHost) -> None:
+    """Stop the daemon at one of its next awaits."""
+    threads.wait(host.process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
+
+
+@step(0.1, essential=True)
+def wait(actor: Actor) -> None:
+    """Let time pass, also while no other step finds a target. Never counts as accepted."""
+    actor.events.append("time passes")
+
+
+@step(0.6)
+def kill_daemon(actor: Actor) -> None:
+    with _victim(actor, "is killed") as host:
+        _interrupt(actor, host)
+        host.kill()
+        actor.keep_fault(*(0.1, 1, 3) * 3, 60)
+        threads.run(host.start())
+
+
+@step(0.08)
+def restart_daemon(actor: Actor) -> None:
+    with _victim(actor, "restarts") as host:
+        threads.run(host.restart())
+
+
+@step(0.1)
+def pause_daemon(actor: Actor) -> None:
+    with _victim(actor, "hangs") as host:
+        _interrupt(actor, host)
+        actor.keep_fault(*_OUTAGE_SECONDS)
+        host.process.resume()
+
+
+@step(0.4, essential=True)
+def cut_power(actor: Actor) -> None:
+    with _victim(actor, "loses power") as host:
+        _interrupt(actor, host)
+        host.cut_power()
+        actor.keep_fault(5, 35, 35, 65)
+        threads.run(host.start())
+
+
+@step(0.3)
+def lose_migrating_host(actor: Actor) -> None:
+    """Cut the power until the migration has ended, or says that it needs the host."""
+    world, vm = actor.world, actor.vm(lambda vm: vm.moving)
+    require(not world.faulty and actor.chance(0.3))
+    migration = actor.state.operations[vm.moving]
+    host = world[actor.pick((migration.source, migration.target))]
+
+    def unexplained_wait() -> Iterator[str]:
+        current = actor.state.operations.get(migration.id)
+        if current and not current.ended:
+            message = wait_message(actor.state, current)
+            if not (current.may_have_left and f"Bring {host.name} back" in message):
+                yield f"the migration of {vm.name} is {current.state}: {message}"
+
+    with listed_in(world.faulty, host.name):
+        actor.did(f"{host.name} loses power during the migration of {vm.name}")
+        host.cut_power()
+        eventually(world, "a migration waits for a lost host", unexplained_wait)
+        actor.keep_fault(5)
+        threads.run(host.start())
+
+
+@step(0.15)
+def shut_down_host(actor: Actor) -> None:
+    with _victim(actor, "shuts down") as host:
+        faults, is_slow = actor.world.hypervisor_faults[host.name], actor.chance(0.5)
+        faults.ignores_power_button = lambda uuid: is_slow
+        shutdown = actor.world.loop.create_task(host.shut_down())
+        threads.sleep(25 * is_slow)
+        faults.ignores_power_button = lambda uuid: False
+        threads.wait(shutdown)
+        actor.keep_fault(3, 30)
+        threads.run(host.start())
+
+
+@step(0.2)
+def partition(actor: Actor) -> None:
+    network = actor.world.network
+    with _victim(actor, "is cut off") as host:
+        others = [name for name in actor.world.hosts if name != host.name]
+        others = [actor.pick(others)] if actor.chance(0.3) else others
+        actor.did(f"from {' and '.join(others)}")
+        for other in others:
+            network.cut(host.name, other)
+        actor.keep_fault(*_OUTAGE_SECONDS)
+        for other in others:
+            network.repair(host.name, other)
+
+
+@step(0.15)
+def jump_clock(actor: Actor) -> None:
+    offsets = actor.world.system.clock_offsets
+    require(not any(offsets.values()))
+    host, seconds = actor.host(), actor.pick((-3600, -100, -5, 5, 100, 3600))
+    actor.did(f"the clock of {host.name} jumps by {seconds} s")
+    offsets[host.name] = seconds
+    actor.keep_fault(3, 20)
+    offsets[host.name] = 0
+
+
+@step(0.2)
+def fill_storage(actor: Actor) -> None:
+    device = actor.pick((STORE, SHARED_POOL, LOCAL_POOL, actor.host().name))
+    actor.did(f"{device} is full")
+    with listed_in(actor.world.storage.full, device):
+        actor.keep_fault(2, 10, 30)
+
+
+@step(0.2)
+def hang_storage(actor: Actor) -> None:
+    device = actor.pick((STORE, SHARED_POOL))
+    hosts = list(actor.world.hosts) if actor.chance(0.3) else [actor.host().name]
+    actor.did(f"{device} hangs for {' and '.join(hosts)}")
+    with listed_in(actor.world.storage.hung, *((host, device) for host in hosts)):
+        actor.keep_fault(3, 10, 30, 80)
+
+
+@step(0.05)
+def hang_raft_log(actor: Actor) -> None:
+    hung = actor.world.storage.hung
+    with _victim(actor, "cannot write its log") as host, listed_in(hung, (host.name, RAFT_LOG)):
+        actor.keep_fault(*_OUTAGE_SECONDS)
+
+
+@step(0.25)
+def damage_chunk(actor: Actor) -> None:
+    require(packs := sorted((actor.world.root / STORE).glob("packs/*/*")))
+    data = bytearray((pack := actor.random.choice(packs)).read_bytes())
+    data[actor.random.randrange(len(data) // 2)] ^= 1
+    pack.write_bytes(data)
+    actor.world.has_damaged_store = True
+    actor.did(f"a bit flips in pack {pack.name}")
+
+
+@step(0.3)
+def lose_root_disk(actor: Actor) -> None:
+    vm = actor.vm(lambda vm: vm.state is VmState.STOPPED and not (vm.moving or vm.live_copy))
+    record = actor.world[vm.node].domains.records.get(vm.uuid)
+    require(vm.settled and record and record.state not in ACTIVE_STATES)
+    Path(record.domain.overlay.path).unlink(missing_ok=True)
+    actor.world.data.losses.destroyed.add(vm.uuid)
+    actor.did(f"{vm.name} loses its root disk")
+
+
+@step(0.5)
+def crash_guest(actor: Actor) -> None:
+    vm = actor.vm()
+    host = actor.host(lambda host: vm.uuid in host.domains.active())
+    actor.did(f"{vm.name} crashes on {host.name}")
+    host.domains.set_state(vm.uuid, DomainState.FAILED, "crashed")
+
+
+@step(0.3)
+def disturb_hypervisor(actor: Actor) -> None:
+    host, probability = actor.host(), actor.pick((0.05, 0.3))
+    faults = actor.world.hypervisor_faults[host.name]
+
+    def failure(call: str, uuid: str) -> BlixardError | None:
+        fails = call not in _RELIABLE_CALLS and actor.chance(probability)
+        return BlixardError(Code.UNAVAILABLE, f"libvirtd has lost {call}") if fails else None
+
+    actor.did(f"calls to the hypervisor of {host.name} fail")
+    state = actor.pick((DomainState.RUNNING, DomainState.PAUSED, DomainState.FAILED))
+    faults.failure, faults.state_after_failed_migration = failure, lambda uuid: state
+    actor.keep_fault(3, 10)
+    faults.failure = lambda call, uuid: None

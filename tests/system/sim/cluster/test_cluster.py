@@ -1,0 +1,81 @@
+"""Runs samples of the cluster simulation, each in an interpreter of its own."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from blixard.schema.methods import METHODS, Effect
+from tests.system.sim.cluster import plan
+from tests.system.sim.cluster.catalogue import KINDS, WITHOUT_STEP
+
+
+def simulate(options: str, *, fails: bool = False) -> str:
+    command = [sys.executable, "-m", "tests.system.sim.cluster", *options.split()]
+    root = Path(__file__).parents[4]
+    result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert result.returncode == fails, f"{options}\n{result.stdout}{result.stderr}"
+    return result.stdout
+
+
+def digests(output: str) -> list[str]:
+    return re.findall(r"digest (\w+)", output)
+
+
+def test_each_changing_rpc_has_a_step_or_a_reason() -> None:
+    with_step = {rpc for kind in KINDS.values() for rpc in kind.rpcs}
+    with_reason = " ".join(WITHOUT_STEP.values()).split()
+    changing = (method.name for method in METHODS if method.effect is not Effect.READ)
+    assert sorted([*with_step, *with_reason]) == sorted(changing)
+
+
+def test_shrinking_keeps_only_the_steps_that_the_failure_needs() -> None:
+    steps = [plan.PlannedStep("write", number) for number in range(100)]
+    needed = [steps[3], steps[40], steps[77]]
+
+    def failing_part(tried: list[plan.PlannedStep]) -> list[plan.PlannedStep] | None:
+        return tried[: tried.index(needed[-1]) + 1] if {*needed} <= {*tried} else None
+
+    assert plan.shrink(steps, failing_part, tries=60) == needed
+    assert plan.shrink(steps, failing_part, tries=0) == steps
+
+
+@pytest.mark.slow
+def test_fixed_seeds_pass() -> None:
+    assert "3 of 3 seeds passed" in simulate("--seeds 3 --steps 60 --shrink 0")
+
+
+@pytest.mark.long
+def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
+    bug = "--plant stale_replica"
+    output = simulate(f"{bug} --seeds 9 --shrink 2 --only write=2 migrate", fails=True)
+    found = re.search(r"(?s)(--seed \d+) --replay FILE\n(.*# a write is lost, .*?)\n\n", output)
+    assert found, output
+    (tmp_path / "steps").write_text(found[2])
+    replay = simulate(f"{bug} {found[1]} --replay {tmp_path}/steps --shrink 0", fails=True)
+    assert digests(replay) == digests(found[2])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("bug", "kinds", "rule"),
+    [
+        ("early_permit", "migrate disturb_hypervisor", "a guest runs twice|a write is lost"),
+        ("no_deadlines", "migrate lose_migrating_host", "a migration waits for a lost host"),
+        ("hasty_drain", "drain uncordon", "a drain left a guest behind"),
+    ],
+)
+def test_planted_bug_is_found(bug: str, kinds: str, rule: str) -> None:
+    output = simulate(f"--plant {bug} --seeds 20 --steps 100 --shrink 0 --only {kinds}", fails=True)
+    assert re.search(rule, output), output
+
+
+@pytest.mark.long
+def test_fresh_seeds_pass_and_repeat_exactly(request: pytest.FixtureRequest) -> None:
+    first = request.config.getoption("--seed") or 1
+    together = digests(simulate(f"--seed {first} --seeds 5 --shrink 0"))
+    assert digests(simulate(f"--seed {first + 4} --shrink 0")) == together[-1:]

@@ -1,0 +1,193 @@
+"""The cluster of a random run, which passes everything that happens to the checks."""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+import zlib
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from contextlib import asynccontextmanager
+from functools import lru_cache
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from blixard.aiokit.wakeup import resolve_future, wait_for_event
+from blixard.client.blocking import Client
+from blixard.hypervisor.fake import Faults
+from blixard.hypervisor.fake.store import DomainRecord
+from blixard.hypervisor.host.live_disks import draft_path
+from blixard.model.base import Value
+from blixard.model.cluster import Role
+from blixard.model.device import DeviceBus, DeviceClassSpec
+from blixard.model.network import NetworkSpec
+from blixard.model.pool import PoolSpec
+from blixard.model.replicated.commands import decode
+from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import Outcome
+from blixard.model.tenant import SHARED
+from blixard.schema.methods import Method
+from blixard.state.cluster import ClusterState
+from blixard.state.machine import StateMachine
+from tests.support.simulation.cluster import SimulatedCluster
+from tests.support.simulation.host import SimulatedHost
+from tests.support.simulation.hypervisor import Hypervisor
+from tests.support.simulation.loop import current_process, running_loop
+from tests.support.simulation.peers import ClientConnection
+from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
+from tests.system.sim.cluster.checks.base import Check
+from tests.system.sim.cluster.checks.data import DataCheck
+from tests.system.sim.cluster.checks.invariants import INVARIANTS
+from tests.system.sim.cluster.requests import RecordingConnection
+
+TENANTS = ("red", "blue")
+STORE, NETWORK, DEVICE_CLASS = "nas", "back", "dongle"
+ADDRESSES = tuple(f"10.20.0.{number}" for number in (10, 11, 12))
+"""So few that the VMs compete for them."""
+
+
+class World(SimulatedCluster):
+    """Three voters with two pools and a backup store. `failure` receives the first violation."""
+
+    settings = SimulatedCluster.settings | {
+        "consensus.snapshot_every_entries": 200,
+        "vm.fake_devices": ["usb:0529:0001:A1"],
+    }
+
+    def __init__(self, root: Path, patch: pytest.MonkeyPatch, seed: int) -> None:
+        self.loop, self.random = running_loop(), Random(f"world {seed}")
+        self.failure: asyncio.Future[tuple[str, str]] = self.loop.create_future()
+        self.trace: Callable[..., None] = lambda *values: None
+        self.hypervisor_faults: dict[str, Faults] = defaultdict(Faults)
+        self.faulty: list[str] = []
+        """The hosts that a fault keeps from working with the others."""
+        self.exclusive: list[object] = []
+        self.fault_keepers: list[object] = []
+        self.faults_ended = asyncio.Event()
+        self.has_damaged_store = False
+        self.refused_with_advice: list[tuple[Method, Value]] = []
+        self.accepted_rpcs = Counter[str]()
+        self.applied_index = self.digest = 0
+        """`digest` is a checksum of the times and kinds of all commands."""
+        self._began_at, self._state = self.loop.now, ClusterState()
+        self._tokens, self._clients = {"": ""}, dict[tuple[str, str], Client]()
+        super().__init__(root, patch)
+        self.data = DataCheck(self, patch)
+        self.checks: list[Check] = [*(check(self) for check in INVARIANTS), self.data]
+        self._observe_log(patch)
+        self._slow_down_hypervisor(patch)
+        # By default, the files of an interrupted restore wait a day for a retry.
+        patch.setattr("blixard.services.staging.restore_journal.KEEP_SECONDS", 60)
+        patch.setattr("blixard.services.staging.restore_staging.STALE_SECONDS", 30)
+        patch.setattr("blixard.hypervisor.disks.staging.STALE_SECONDS", 120)
+        self.loop.set_exception_handler(lambda loop, context: self.trace(str(context)))
+
+    @property
+    def state(self) -> ClusterState:
+        """The newest state that any node has applied."""
+        return self._state
+
+    @property
+    def elapsed(self) -> float:
+        return self.loop.now - self._began_at
+
+    async def open(self, image_tenant: str = SHARED) -> None:
+        await super().open(image_tenant)
+        client, choice = self.client, self.random.choice
+        await self.add_hosts("node2", "node3", role=MemberRole.VOTER)
+        await client.pin_image("tiny", "1", list(self.hosts))
+        for name in (LOCAL_POOL, SHARED_POOL):
+            (path := self.root / name).mkdir()
+            is_shared = name == SHARED_POOL
+            spec = PoolSpec(name=name, path=str(path), shared=is_shared, plain_directory=True)
+            await client.set_pool(spec)
+        await client.set_network(NetworkSpec(name=NETWORK, subnet="10.20.0.0/24"))
+        dongles = DeviceClassSpec(name=DEVICE_CLASS, bus=DeviceBus.USB, ids=("0529:0001",))
+        await client.set_device_class(dongles)
+        await client.set_vm_retention(choice((0, 3600)))
+        for name in TENANTS:
+            self._tokens[name] = await client.create_token(name, Role.OPERATOR, tenants=[name])
+        await self.until(lambda: len(self.state.leases) == len(self.hosts))
+        await self.until(lambda: len(self.state.images["tiny:1"].holders) == len(self.hosts))
+        self.network.latency = choice((0.0002, 0.002, 0.02))
+        self.storage.store_seconds = choice((0.01, 0.3, 1))
+        self.loop.thread_delay_probability = choice((0.01, 0.05, 0.2))
+
+    def client_of(self, host: SimulatedHost, tenant: str = "") -> Client:
+        """Return a blocking client of a tenant, or of an administrator."""
+        if (key := (host.name, tenant)) not in self._clients:
+            self._clients[key] = Client(wire=self.connect(host, self._tokens[tenant]), timeout=30)
+        return self._clients[key]
+
+    async def keep_fault(self, seconds: float) -> None:
+        """Return when a fault of this duration must end."""
+        await wait_for_event(self.faults_ended, seconds)
+        while self.fault_keepers:
+            await asyncio.sleep(0.5)
+
+    def fail(self, rule: str, detail: str) -> None:
+        """End the run. A shortened list of steps must break the same `rule`."""
+        resolve_future(self.failure, (rule, f"at {self.elapsed:.3f} s: {detail}"), None)
+
+    def backend_options(self) -> dict[str, Any]:
+        return {
+            "faults": self.hypervisor_faults[current_process().host],
+            "stage_seconds": self.random.choice((0.05, 0.3, 1)),
+            "shutdown_seconds": self.random.choice((0.1, 2)),
+        }
+
+    def connect(self, host: SimulatedHost, token: str) -> ClientConnection:
+        return RecordingConnection(host, token)
+
+    def on_crash(self, error: BaseException) -> None:
+        self.fail("unexpected exception", "".join(traceback.format_exception(error)))
+
+    def on_domain_change(
+        self, host: SimulatedHost, before: DomainRecord | None, record: DomainRecord
+    ) -> None:
+        has_changed = before is None or before is record or before.state is not record.state
+        if has_changed:
+            self.trace(f"{record.domain.name} is {record.state} on {host.name}: {record.reason}")
+        if has_changed and host.domains.is_executing(record.domain.uuid):
+            for check in self.checks:
+                check.on_guest_running(host, record)
+
+    def _slow_down_hypervisor(self, patch: pytest.MonkeyPatch) -> None:
+        """Let boots, restores and replications take time, so that other events can meet them."""
+        start, write_disk = Hypervisor.start, Hypervisor.write_disk
+
+        async def start_slowly(backend: Hypervisor, uuid: str) -> None:
+            await asyncio.sleep(self.random.choice((0, 0.3, 2)))
+            await start(backend, uuid)
+
+        @asynccontextmanager
+        async def write_slowly(backend: Hypervisor, path: str, *args: Any, **more: Any) -> Any:
+            is_live_copy = draft_path(path) == Path(path)
+            async with write_disk(backend, path, *args, **more) as writer:
+                await asyncio.sleep(self.random.choice((1, 10, 40) if is_live_copy else (0, 1, 3)))
+                yield writer
+
+        patch.setattr(Hypervisor, "start", start_slowly)
+        patch.setattr(Hypervisor, "write_disk", write_slowly)
+
+    def _observe_log(self, patch: pytest.MonkeyPatch) -> None:
+        apply, decode_once = StateMachine.apply, lru_cache(maxsize=16)(decode)
+        patch.setattr("blixard.state.machine.decode", decode_once)
+
+        def apply_and_observe(machine: StateMachine, index: int, payload: bytes) -> Outcome:
+            before, outcome = machine.state, apply(machine, index, payload)
+            is_ours = self._state.cluster_id in {"", before.cluster_id}
+            if index > self.applied_index and is_ours:
+                self.applied_index, self._state = index, machine.state
+                command = decode_once(payload)
+                event = f"{self.loop.now} {type(command.body).__name__}"
+                self.digest = zlib.crc32(event.encode(), self.digest)
+                self.trace(command.proposer, command.body, outcome.message)
+                for check in self.checks if outcome.code is None else ():
+                    check.on_command(command, before, machine.state)
+            return outcome
+
+        patch.setattr(StateMachine, "apply", apply_and_observe)
