@@ -35,7 +35,7 @@ from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
-from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.host.rbd_names import is_rbd
@@ -376,7 +376,8 @@ def _transfer_disks(record: DomainRecord, target: Domain) -> DomainRecord:
         write_private(Path(target.directory, path.name), path.read_bytes())
     if files.split_files():
         return copy_changes(record, target)
-    _copy_disks(record.domain, target)
+    with file_errors("sending the disks"):
+        _copy_disks(record.domain, target)
     return record
 
 

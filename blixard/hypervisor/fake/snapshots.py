@@ -21,7 +21,7 @@ from blixard.hypervisor.fake.snapshot_files import POWER_BY_STATE, StoredSnapsho
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware, Power
@@ -93,7 +93,8 @@ class FakeSnapshots(FakeDomains):
             return
         self._refuse_rbd("take a snapshot of", record.domain.disk_paths)
         await self.reader_lock.end(uuid, "a snapshot is being taken")
-        overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
+        with file_errors("taking a snapshot"):
+            overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
         if disk_only:
             record = replace(record, state=DomainState.STOPPED, booted=None)
         snapshot = StoredSnapshot(

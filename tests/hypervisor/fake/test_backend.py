@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.contract.backend import Accelerator, DomainState, HostFacts
+from blixard.hypervisor.contract.migration import MigrationLimits, MigrationSockets
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY
 from blixard.model.errors import BlixardError, Code
@@ -61,6 +62,19 @@ async def test_failure_can_be_injected_into_each_call(fake_host: FakeHost, opera
     observed = await fake_host.backend.observe(domain.uuid)
     assert observed is not None
     assert observed.state is DomainState.STOPPED
+
+
+async def test_missing_root_disk_is_an_operational_error(fake_host: FakeHost, tmp_path: Path):
+    domain, source, target = fake_host.domain(), fake_host.backend, FakeBackend(tmp_path / "target")
+    sockets = MigrationSockets(control=str(tmp_path), disks="", memory="", files="")
+    await target.open()
+    layout = await target.receive(domain, {}, sockets, live=False)
+    await source.define(domain)
+    Path(domain.overlay.path).unlink()
+    with pytest.raises(BlixardError, match="taking a snapshot: No such file"):
+        await source.snapshot_create(domain.uuid, "before", "")
+    with pytest.raises(BlixardError, match="sending the disks: No such file"):
+        await source.send(domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=id)
 
 
 async def test_failure_can_be_injected_into_open(tmp_path: Path):
